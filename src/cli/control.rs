@@ -43,13 +43,18 @@ pub(crate) struct MemberStatus {
     /// Whether the requested session exists, and is global.
     pub has_session: bool,
     pub stats: ServerStats,
+    /// The session ids are 0 if the member withholds them.
     pub clients: Vec<ClientConnectionStats>,
+    /// The requests per second of each client since it has connected.
+    pub average_rates: Vec<i64>,
+    /// The number of clients that did not fit into the reply.
+    pub unlisted_count: i64,
 }
 
 /// Sends a request. A refusal is returned as an error.
 pub(crate) async fn send(client: &Client, request: &ControlRequest) -> Result<ControlReply, ControlError> {
     match with_timeout(client, client.control(request)).await {
-        Ok(ControlReply::Refused { reason }) => Err(ControlError::Refused(reason)),
+        Ok(ControlReply::Refused { reason } | ControlReply::Unknown { reason }) => Err(ControlError::Refused(reason)),
         Err(ControlError::Client(error)) if error.is(Code::Unimplemented) => Err(ControlError::Unsupported),
         Err(ControlError::Client(error)) if error.is(Code::NoAuth) => {
             Err(ControlError::NoPermission(if matches!(request, ControlRequest::Status { .. }) {
@@ -64,13 +69,21 @@ pub(crate) async fn send(client: &Client, request: &ControlRequest) -> Result<Co
 
 /// Asks a member for its status, with the connection of `session`, or with its busiest connections if that is 0.
 pub(crate) async fn status(client: &Client, member: i64, session: i64) -> Result<MemberStatus, ControlError> {
-    let ControlReply::Status { member: id, leader, epoch, has_session, summary, connections } =
-        send(client, &ControlRequest::Status { member, session }).await?
+    let ControlReply::Status {
+        member: id,
+        leader,
+        epoch,
+        has_session,
+        summary,
+        connections,
+        average_rates,
+        unlisted_count,
+    } = send(client, &ControlRequest::Status { member, session }).await?
     else {
         return Err(ControlError::WrongReply);
     };
     let (stats, clients) = (ServerStats::read(&summary, "", ""), ClientConnectionStats::read_all(&connections));
-    Ok(MemberStatus { id, leader, epoch, has_session, stats, clients })
+    Ok(MemberStatus { id, leader, epoch, has_session, stats, clients, average_rates, unlisted_count })
 }
 
 /// Polls the client's member until its status satisfies `is_done`. Returns `None` after [`EFFECT_TIMEOUT_MS`].

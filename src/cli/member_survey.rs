@@ -12,11 +12,15 @@ use client::connect_string::Address;
 use client::handle::Client;
 use client::survey::{ClientConnectionStats, ServerStats, clients, server_stats, survey};
 use client::{members, sockets, transport};
+use ids::Sid;
 use proto::record::NO_MEMBER;
 use zab::config::{EnsembleConfig, MemberSpec};
 
 use crate::control::{self, ControlError, MemberStatus};
 use crate::session::Cli;
+
+/// The mode of a server that follows the leader, but is not in the member list.
+pub(crate) const NON_MEMBER: &str = "non-member";
 
 /// What is known about one server.
 #[derive(Default)]
@@ -29,7 +33,12 @@ pub(crate) struct MemberReport {
     pub id: Option<i64>,
     /// `None` if the server does not respond.
     pub stats: Option<ServerStats>,
+    /// The session ids are 0 if the server withholds them.
     pub clients: Vec<ClientConnectionStats>,
+    /// The requests per second of each client since it has connected. Empty if the clients were listed with `cons`.
+    pub average_rates: Vec<i64>,
+    /// The number of less busy clients that the server has left out.
+    pub unlisted_count: i64,
     /// Why the report is incomplete.
     pub problem: Option<String>,
 }
@@ -64,6 +73,13 @@ impl MemberReport {
     fn fill(&mut self, status: MemberStatus) {
         self.id = Some(status.id).filter(|id| *id != NO_MEMBER);
         (self.stats, self.clients, self.problem) = (Some(status.stats), status.clients, None);
+        (self.average_rates, self.unlisted_count) = (status.average_rates, status.unlisted_count);
+    }
+
+    /// Whether both reports describe one server. A standalone server has no id, and is recognized by its clients.
+    fn is_same_server(&self, other: &MemberReport) -> bool {
+        let is_shared = |client: &ClientConnectionStats| other.clients.iter().any(|its| its.address == client.address);
+        self.id == other.id && (self.id.is_some() || self.clients.iter().any(is_shared))
     }
 
     /// Lists the clients with `cons`, because a control request has failed with `cause`.
@@ -98,8 +114,9 @@ impl MemberSurvey {
             let mut report = MemberReport { name: seed.address.to_string(), ..MemberReport::default() };
             match stats {
                 Err(error) => report.problem = Some(error.to_string()),
-                Ok(stats) if stats.mode.is_empty() => {
-                    (report.stats, report.problem) = (Some(stats), Some("it has no leader".to_owned()));
+                Ok(stats) if matches!(&*stats.mode, "" | "read-only") => {
+                    let problem = "it has no leader; check that a majority of the members is running";
+                    (report.stats, report.problem) = (Some(stats), Some(problem.to_owned()));
                 }
                 Ok(stats) => {
                     report.stats = Some(stats);
@@ -109,10 +126,16 @@ impl MemberSurvey {
                     }
                 }
             }
-            reports.push(report);
+            // The connect string may have two names for one server.
+            if !reports.iter().any(|earlier| earlier.is_same_server(&report)) {
+                reports.push(report);
+            }
         }
         match config {
-            Some(config) => ask_others(&config, relay.as_ref(), &addresses[0], session, &mut reports).await,
+            Some(config) => {
+                mark_non_members(&config, &mut reports);
+                ask_others(&config, relay.as_ref(), &addresses[0], session, &mut reports).await;
+            }
             None => {
                 let is_member = |stats: &ServerStats| stats.mode != "standalone";
                 for report in reports.iter_mut().filter(|report| report.stats.as_ref().is_some_and(is_member)) {
@@ -165,6 +188,13 @@ impl Seed {
         report.id = ids.find(|id| Some(*id as u8) == creator).map(u64::cast_signed);
         Err(ControlError::Unsupported.to_string())
     }
+}
+
+/// Corrects the mode of the servers that were removed, or have not been added yet.
+fn mark_non_members(config: &EnsembleConfig, reports: &mut [MemberReport]) {
+    let is_outsider = |id: i64| config.member(Sid::new(id.cast_unsigned())).is_none() && !config.members().is_empty();
+    let outsiders = reports.iter_mut().filter(|report| report.id.is_some_and(is_outsider));
+    outsiders.filter_map(|report| report.stats.as_mut()).for_each(|stats| NON_MEMBER.clone_into(&mut stats.mode));
 }
 
 /// Adds the reports of the members that have not been asked as servers of the connect string.

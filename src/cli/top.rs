@@ -45,7 +45,7 @@ struct Rates {
 struct ClientLoad<'r> {
     member: &'r MemberReport,
     client: &'r ClientConnectionStats,
-    /// Requests per second since the previous round.
+    /// Requests per second since the previous round, or since connecting if that round did not list the client.
     rate: Option<u64>,
 }
 
@@ -115,22 +115,38 @@ impl Rates {
     }
 }
 
-/// Returns the clients with the most requests since the previous round, or since they connected in the first round.
+/// Returns the clients with the highest rates. The first round knows only averages, which understate an old connection
+/// that has become busy, so it fills half of the rows by the total of requests.
 fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<ClientLoad<'r>> {
-    let mut all = Vec::new();
-    for (at, member) in reports.iter().enumerate() {
-        // The connect string may have two names for one member.
-        if member.id.is_some() && reports[..at].iter().any(|earlier| earlier.id == member.id) {
-            continue;
-        }
-        for client in &member.clients {
-            let rate = rates.per_second((&member.name, &client.address), client.received);
+    let (mut all, is_first_round) = (Vec::new(), rates.before.is_empty());
+    for member in reports {
+        for (at, client) in member.clients.iter().enumerate() {
+            let average = member.average_rates.get(at).map(|rate| rate.unsigned_abs());
+            let rate = rates.per_second((&member.name, &client.address), client.received).or(average);
             all.push(ClientLoad { member, client, rate });
         }
     }
     all.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
+    if is_first_round {
+        let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
+        all.get_mut(LINES / 2..).unwrap_or_default().sort_unstable_by_key(by_total);
+        all.truncate(LINES);
+        all.sort_unstable_by_key(by_total);
+        all.iter_mut().for_each(|load| load.rate = None);
+    }
     all.truncate(LINES);
     all
+}
+
+/// Returns a line for each thing that the table of clients leaves out.
+fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String> {
+    let cut = reports.iter().filter(|report| report.unlisted_count > 0).map(|report| {
+        let (listed, unlisted) = (report.clients.len(), report.unlisted_count);
+        format!("{} reported its {listed} busiest connections, and left out {unlisted}.", report.name)
+    });
+    let is_hidden = busiest.iter().any(|load| load.client.session == 0);
+    let hidden = "Session ids are hidden without write permission on /zookeeper/config; give credentials with --auth.";
+    cut.chain(is_hidden.then(|| hidden.to_owned())).collect()
 }
 
 fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Option<&[(&String, &u64)]>) {
@@ -147,6 +163,7 @@ fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Op
         [] => "no clients reported".to_owned(),
         _ => table(&[&CLIENT_HEAD[..], &["member", "requests/s"]].concat(), rows.collect()),
     });
+    tables.extend(Some(omissions(reports, &busiest).join("\n")).filter(|text| !text.is_empty()));
     if let Some(paths) = paths {
         let rows = paths.iter().map(|(path, count)| vec![(*path).clone(), count.to_string()]);
         tables.push(table(&["path", "changes"], rows.collect()));
@@ -203,6 +220,7 @@ fn server_json(report: &MemberReport, rate: Option<u64>) -> Value {
         "server": name, "responding": true, "mode": server.mode, "requests_per_s": rate,
         "latency_avg_ms": server.latency_ms.0, "latency_max_ms": server.latency_ms.1, "outstanding": server.outstanding,
         "connections": server.connections, "nodes": server.nodes, "zxid": server.zxid, "member": id, "problem": problem,
+        "unlisted_clients": report.unlisted_count,
     })
 }
 
@@ -210,10 +228,15 @@ fn client_table(all: &[ClientConnectionStats]) -> String {
     table(&CLIENT_HEAD, all.iter().map(client_row).collect())
 }
 
+/// Formats a session id, or returns `None` if the server has withheld it.
+fn session_text(session: u64) -> Option<String> {
+    (session != 0).then(|| format!("{session:#x}"))
+}
+
 fn client_json(client: &ClientConnectionStats) -> Value {
     let ClientConnectionStats { address, session, received, queued, timeout_ms, last_op, latency_max_ms } = client;
     json!({
-        "session": format!("{session:#x}"), "address": address, "received": received, "queued": queued,
+        "session": session_text(*session), "address": address, "received": received, "queued": queued,
         "timeout_ms": timeout_ms, "last_op": last_op, "latency_max_ms": latency_max_ms,
     })
 }
@@ -221,7 +244,7 @@ fn client_json(client: &ClientConnectionStats) -> Value {
 fn client_row(client: &ClientConnectionStats) -> Vec<String> {
     vec![
         client.address.clone(),
-        format!("{:#x}", client.session),
+        session_text(client.session).unwrap_or_else(|| "hidden".to_owned()),
         client.received.to_string(),
         client.queued.to_string(),
         client.latency_max_ms.to_string(),

@@ -51,7 +51,8 @@ impl Roster {
     }
 
     /// Asks the listed members too, and returns the client address of each, or `None` if it is unknown. `named` are the
-    /// servers that the user has named. A member without a client port in the list is assumed to use that of the first.
+    /// servers that the user has named. A member without a client port in the list is assumed to use that of the first,
+    /// and with TLS so is every member.
     pub async fn locate(&mut self, named: &[Address]) -> Vec<(Sid, Option<Address>)> {
         for _ in 0..ROUNDS_MAX {
             let listed: Vec<Address> = self.listed(named).into_iter().map(|(_, address)| address).collect();
@@ -70,7 +71,10 @@ impl Roster {
 
     fn listed(&self, named: &[Address]) -> Vec<(Sid, Address)> {
         let (Some(list), Some(known)) = (&self.list, named.first()) else { return Vec::new() };
-        list.members().iter().map(|(id, spec)| (*id, client_address(spec, known))).collect()
+        // The list has only plaintext ports.
+        let tls_port = transport::process_wide().map(|_| known.port);
+        let with_port = |address: Address| Address { port: tls_port.unwrap_or(address.port), ..address };
+        list.members().iter().map(|(id, spec)| (*id, with_port(client_address(spec, known)))).collect()
     }
 }
 

@@ -4,7 +4,8 @@
 //! server respond. A TLS port and a quorum port both close that connection, so the second starts a TLS handshake. If
 //! both sides use TLS, the third repeats the probe with it.
 //!
-//! Invariant: no credentials are sent in plaintext, and a diagnosis never changes how a command connects.
+//! Invariant: no credentials are sent in plaintext, and a diagnosis never changes how a command connects. A closed
+//! connection proves nothing, because a server that restarts or is at its connection limit closes connections too.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -42,7 +43,7 @@ pub enum Port {
 pub struct Diagnosis {
     cause: &'static str,
     advice: &'static str,
-    /// Whether the address or the TLS option is wrong. Otherwise, the server may only be overloaded or frozen.
+    /// Whether the address or the TLS option is wrong. Otherwise, the server may only be restarting, overloaded or frozen.
     pub is_certain: bool,
 }
 
@@ -57,6 +58,16 @@ enum Response {
     Silent,
 }
 
+/// What the connections of a diagnosis have found.
+struct Findings {
+    /// The response to [`PROBE`], or [`Response::Tls`] if the port has responded only to TLS and the client has none.
+    response: Response,
+    /// Whether the probe was sent with TLS.
+    speaks_tls: bool,
+    /// Whether the port has closed one of the connections without a response.
+    has_closed: bool,
+}
+
 /// Checks whether `server` is a port of the kind `wanted`, for a client with the TLS settings `tls`. Returns `None` if
 /// it is, or if connecting or the TLS handshake fails, because the caller's own error then names the cause. It blocks.
 pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Diagnosis> {
@@ -66,15 +77,23 @@ pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Dia
     };
     let certain = |cause, advice| Some(Diagnosis { cause, advice, is_certain: true });
     let likely = |cause| Some(Diagnosis { cause, advice: use_port, is_certain: false });
-    let (response, speaks_tls) = probe(server, tls)?;
+    let Findings { response, speaks_tls, has_closed } = probe(server, tls)?;
+    let tls_mismatch = |cause, likely_cause, advice| {
+        Some(Diagnosis { cause: if has_closed { likely_cause } else { cause }, advice, is_certain: !has_closed })
+    };
     match (response, wanted) {
-        (Response::Tls, _) => certain("this port requires TLS", "pass --tls with the server's CA certificate"),
+        (Response::Tls, _) => tls_mismatch(
+            "this port requires TLS",
+            "this port probably requires TLS",
+            "pass --tls with the server's CA certificate",
+        ),
         (Response::Http, Port::Client) => {
             certain("this is an HTTP port, such as the admin port or the metrics port", use_port)
         }
         (Response::Srvr, Port::Admin) => certain("this is a client port", use_port),
-        (Response::Srvr | Response::Http, _) if tls.is_some() && !speaks_tls => certain(
+        (Response::Srvr | Response::Http, _) if tls.is_some() && !speaks_tls => tls_mismatch(
             "this port does not use TLS",
+            "this port probably does not use TLS",
             match wanted {
                 Port::Client => "omit --tls, or use the secureClientPort",
                 Port::Admin => "omit --tls, or set admin.portUnification=true",
@@ -98,8 +117,7 @@ pub(crate) fn is_srvr_response(bytes: &[u8]) -> bool {
     SRVR_PREFIXES.iter().any(|prefix| bytes.starts_with(*prefix))
 }
 
-/// Returns the response to [`PROBE`], and whether it was sent with TLS.
-fn probe(server: &Address, tls: Option<&Tls>) -> Option<(Response, bool)> {
+fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
     let plain = exchange(connect(server)?, PROBE).ok()?;
     let may_speak_tls = match plain {
         Response::Closed | Response::Tls => true,
@@ -108,19 +126,21 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<(Response, bool)> {
         Response::Unknown | Response::Silent => false,
     };
     if !may_speak_tls {
-        return Some((plain, false));
+        return Some(Findings { response: plain, speaks_tls: false, has_closed: false });
     }
-    match (exchange(connect(server)?, &client_hello(&server.host)?).ok()?, tls) {
-        (Response::Tls, None) => Some((Response::Tls, false)),
+    let hello = exchange(connect(server)?, &client_hello(&server.host)?).ok()?;
+    let (response, speaks_tls) = match (hello, tls) {
+        (Response::Tls, None) => (Response::Tls, false),
         (Response::Tls, Some(_)) => {
             let stream = Stream::open_with(connect(server)?, &server.host, tls).ok()?;
             // A server that rejects the client's certificate may close without an alert.
-            Some((exchange(stream, PROBE).ok().filter(|response| *response != Response::Closed)?, true))
+            (exchange(stream, PROBE).ok().filter(|response| *response != Response::Closed)?, true)
         }
         // A slow handshake must not be taken for a port without TLS. A quorum port may wait for more bytes.
-        (Response::Silent, _) if plain != Response::Closed => Some((Response::Silent, false)),
-        _ => (plain != Response::Tls).then_some((plain, false)),
-    }
+        (Response::Silent, _) if plain != Response::Closed => (Response::Silent, false),
+        _ => (plain != Response::Tls).then_some((plain, false))?,
+    };
+    Some(Findings { response, speaks_tls, has_closed: [plain, hello].contains(&Response::Closed) })
 }
 
 fn connect(server: &Address) -> Option<TcpStream> {

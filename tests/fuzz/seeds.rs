@@ -13,11 +13,11 @@ use futures_lite::future::block_on;
 use proto::jute::{Reader, Writer, encode};
 use proto::opcode::OpCode;
 use proto::record::{
-    Acl, AddWatchRequest, AuthPacket, CheckVersionRequest, ConnectRequest, ConnectResponse, ControlEnvelope,
-    ControlMessage, ControlReply, ControlRequest, CreateRequest, CreateTtlRequest, DeleteRequest, GetChildrenRequest,
-    GetDataRequest, GetEphemeralsRequest, MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse,
-    MultiResult, PASSWORD_LEN, ProxyWelcome, ReconfigRequest, ReplyHeader, Request, RequestHeader, SaslRequest,
-    SetAclRequest, SetDataRequest, SetDataResponse, SetWatches2, Stat,
+    Acl, AddWatchRequest, AuthPacket, CheckVersionRequest, ConnectRequest, ConnectResponse, ControlCaller,
+    ControlEnvelope, ControlMessage, ControlReply, ControlRequest, CreateRequest, CreateTtlRequest, DeleteRequest,
+    GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, MultiOp, MultiReadOp, MultiReadRequest, MultiRequest,
+    MultiResponse, MultiResult, PASSWORD_LEN, ProxyWelcome, ReconfigRequest, ReplyHeader, Request, RequestHeader,
+    SaslRequest, SetAclRequest, SetDataRequest, SetDataResponse, SetWatches2, Stat,
 };
 use storage::record::{BATCH_HEADER_LEN, Batch, Position, SegmentId, encode_record, record_len};
 use storage::segment::{BATCHES_AT, Header};
@@ -218,9 +218,12 @@ fn handshakes() -> Vec<Vec<u8>> {
 }
 
 fn controls() -> Vec<Vec<u8>> {
-    let request = ControlRequest::TransferLeader { successor: 2, draining: vec![3], is_dry_run: true };
+    let request =
+        ControlRequest::TransferLeader { successor: 2, draining: vec![3], unchecked: vec![4], is_dry_run: true };
     let reply = ControlReply::CloseSession { ephemeral_count: 2, ephemerals: vec!["/a".to_owned()] };
-    let message = ControlMessage::Request { request: request.clone() };
+    let identities = vec![("ip".to_owned(), "127.0.0.1".to_owned())];
+    let caller = ControlCaller { session: 1, ip: "127.0.0.1".to_owned(), identities };
+    let message = ControlMessage::Request { request: request.clone(), caller };
     let envelope = ControlEnvelope { from: 1, to: 3, number: 7, list_len_max: 4096, message };
     vec![encode(&request), encode(&reply), encode(&envelope), encode(&envelope.answer(reply))]
 }

@@ -238,7 +238,8 @@ fn status_reports_the_leader_and_fails_for_a_dead_member() {
     assert!(line(&told, leader).is_some_and(|line| line.contains("leader")), "{told}");
     assert_eq!(told.matches("follower").count(), 2, "{told}");
     // The members run on one host and differ only in their client ports, which their member lists do not include.
-    let known = status(&[&all[0], "--all", "--json"]).expect_success("one that serves");
+    let known = status(&[&all[0], "--all", "--json"]);
+    assert_eq!(known.status.code(), Some(1), "{known:?}");
     assert!(known.stdout.lines().count() == 1 && known.stderr.contains("list them in --server"), "{}", known.stderr);
     ensemble.kill(leader);
     let told = status(&[&all[leader]]);

@@ -4,7 +4,7 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -127,6 +127,55 @@ fn mock(response: &'static str) -> SocketAddr {
     address
 }
 
+/// Starts a balancer for a port that accepts both TLS and plaintext. It closes every connection until it has responded
+/// to a TLS handshake, and then forwards to `server`.
+fn recovering_balancer(server: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind(free_address()).expect("the port is free");
+    let address = listener.local_addr().expect("it is bound");
+    thread::spawn(move || {
+        let is_hello = |mut stream: &TcpStream| {
+            let mut bytes = [0; 4096];
+            stream.read(&mut bytes).is_ok() && bytes[0] == 0x16
+        };
+        let mut hello = listener.incoming().flatten().find(|stream| is_hello(stream)).expect("it listens for good");
+        let _ = hello.write_all(&[0x16, 3, 3, 0, 0]);
+        for client in listener.incoming().flatten() {
+            let Ok(backend) = TcpStream::connect(server) else { return };
+            for (from, to) in [(&client, &backend), (&backend, &client)] {
+                let [mut from, mut to] = [from, to].map(|stream| stream.try_clone().expect("it can be duplicated"));
+                thread::spawn(move || drop(std::io::copy(&mut from, &mut to)));
+            }
+        }
+    });
+    address
+}
+
+#[test]
+fn a_closed_connection_does_not_end_the_retries() {
+    let (server, authority) = (start(Settings::new()), tls::authority());
+    let deadline = Instant::now() + LIMIT;
+    // On a slow machine, the command can time out before the balancer has recovered.
+    while let Some(problem) =
+        Running::start("cli ls /", recovering_balancer(server.address()), "").expect(["[", "zookeeper]"])
+    {
+        assert!(Instant::now() < deadline && !problem.contains("this port requires TLS"), "{problem}");
+    }
+    let option = format!("--tls {}", authority.path("ca.pem").display());
+    check(&["status"], server.address(), &option, ["probably does not use TLS", "omit --tls"]);
+}
+
+#[test]
+fn status_all_gives_only_advice_that_works() {
+    let authority = tls::authority();
+    let (settings, secure) = tls::settings(&authority);
+    let (_server, secure) = (start(settings), secure.to_string());
+    let plain = ringkeeper(&["status", "--all", "--server", &secure], None);
+    assert!(plain.stdout.lines().next().is_some_and(|head| head.len() < 100) && plain.stderr.is_empty(), "{plain:?}");
+    let [trusted, key] = ["ca.pem", "server.pem"].map(|name| authority.path(name).display().to_string());
+    ringkeeper(&["status", "--all", "--server", &secure, "--tls", &trusted, "--tls-key", &key], None)
+        .expect_success("status --all with TLS");
+}
+
 #[test]
 fn the_tables_have_every_command() {
     let help = ringkeeper(&["--help"], None).stdout;
@@ -181,9 +230,7 @@ fn a_missing_or_needless_tls_option_is_named() {
 
     let plain = start(Settings::new().admin_port(http));
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    // `status --all` rejects the option.
-    let commands: Vec<&str> = CLIENT_COMMANDS.iter().copied().filter(|command| *command != "status --all").collect();
-    check(&commands, plain.address(), &option, ["does not use TLS", "omit --tls"]);
+    check(CLIENT_COMMANDS, plain.address(), &option, ["does not use TLS", "omit --tls"]);
     check(ADMIN_COMMANDS, http, &option, ["does not use TLS", "omit --tls"]);
     check(&["status", "cli ls /"], https, &option, ["is an HTTP port", USE_CLIENT_PORT]);
 }

@@ -65,6 +65,8 @@ tagged! {
             successor: i64,
             /// The members that are being drained, and must not lead.
             draining: Vec<i64>,
+            /// The members that have not reported whether they are being drained, and must not lead either.
+            unchecked: Vec<i64>,
             /// Only checks the request.
             is_dry_run: bool,
         }
@@ -81,7 +83,7 @@ tagged! {
 tagged! {
     /// The result of a [`ControlRequest`]. A change has been started, but may not be complete yet.
     ControlReply {
-        /// The request was not executed, or its result is unknown.
+        /// The request was not executed.
         Refused = 0 {
             /// The message for the operator.
             reason: String,
@@ -98,8 +100,12 @@ tagged! {
             has_session: bool,
             /// The output of `srvr`.
             summary: String,
-            /// Lines of `cons`, busiest first.
+            /// Lines of `cons`, busiest first. The session ids are 0 if the client may not see them.
             connections: String,
+            /// For each of these lines, the requests per second since the connection was opened.
+            average_rates: Vec<i64>,
+            /// The number of connections that did not fit into the reply.
+            unlisted_count: i64,
         }
         /// The leader hands over, unless it is the successor.
         TransferLeader = 2 {
@@ -119,22 +125,57 @@ tagged! {
             /// As many of their paths as fit into the reply.
             ephemerals: Vec<String>,
         }
+        /// Another member has not replied in time, and may have executed the request.
+        Unknown = 4 {
+            /// The message for the operator.
+            reason: String,
+        }
     }
 }
 
 tagged! {
     /// The contents of a [`ControlEnvelope`].
     ControlMessage {
-        /// A request, whose sender has checked the client's permission.
+        /// A request. The sender has checked the client's permission, and the receiver checks it again.
         Request = 1 {
             /// The client's request.
             request: ControlRequest,
+            /// The client.
+            caller: ControlCaller,
         }
         /// Its result.
         Reply = 2 {
             /// The reply for the client.
             reply: ControlReply,
         }
+    }
+}
+
+/// The client that has sent a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ControlCaller {
+    /// Its session.
+    pub session: i64,
+    /// Its IP address, as in the audit log.
+    pub ip: String,
+    /// The scheme and the id of each of its identities.
+    pub identities: Vec<(String, String)>,
+}
+
+impl<'a> Record<'a> for ControlCaller {
+    records!(@body ControlCaller { session: i64, ip: String, identities: Vec<(String, String)>, });
+}
+
+impl<'a> Record<'a> for (String, String) {
+    const LEN_MIN: usize = 2 * size_of::<i32>();
+
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        Ok((Record::decode(reader)?, Record::decode(reader)?))
+    }
+
+    fn encode(&self, writer: &mut Writer<'_>) {
+        Record::encode(&self.0, writer);
+        Record::encode(&self.1, writer);
     }
 }
 
@@ -176,10 +217,10 @@ impl ControlEnvelope {
         ControlEnvelope { from: self.to, to: self.from, message: ControlMessage::Reply { reply }, ..*self }
     }
 
-    /// Takes as many of `items` as fit into the reply.
+    /// Takes as many of `items` as fit into the reply, each with its length and one number.
     pub fn fit(&self, items: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
         items.scan(usize::try_from(self.list_len_max).unwrap_or(0), |left_bytes, item| {
-            *left_bytes = left_bytes.checked_sub(size_of::<i32>() + item.len())?;
+            *left_bytes = left_bytes.checked_sub(size_of::<i32>() + size_of::<i64>() + item.len())?;
             Some(item)
         })
     }

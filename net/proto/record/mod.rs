@@ -24,7 +24,9 @@ pub use children::{
     GetChildrenResponse, GetEphemeralsRequest, GetEphemeralsResponse,
 };
 pub use connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN, fuzz_connect};
-pub use control::{CONTROL_OP, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER, fuzz_control};
+pub use control::{
+    CONTROL_OP, ControlCaller, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER, fuzz_control,
+};
 pub use header::{MultiHeader, ReplyHeader, RequestHeader, xid};
 pub use multi::{
     MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse, MultiResult, encode_multi_end, fuzz_multi,

@@ -1,23 +1,21 @@
 //! `status`: reports the role, lag and size of each server.
 
-use std::io;
 use std::process::ExitCode;
+use std::{io, iter};
 
 use clap::Args;
 use client::connect_string::Address;
+use client::members;
 use client::roster::Roster;
 use client::survey::{ServerStats, server_stats, survey};
-use client::{members, transport};
 use futures_lite::future;
 use output::{errln, outln};
 use serde_json::json;
 
 use super::client_arguments::ClientArguments;
 use super::exit::Exit;
+use crate::member_survey::NON_MEMBER;
 use crate::top::table;
-
-/// The mode of a server that follows the leader, but is not in the member list.
-const NON_MEMBER: &str = "non-member";
 
 /// Show each server's role, replication lag and size.
 ///
@@ -46,13 +44,6 @@ pub struct Arguments {
 /// Runs `ringkeeper status`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
-    if arguments.all && transport::settings().is_some() {
-        errln!(
-            "error: --all cannot be used with --tls, because the member list has only plaintext ports; list all \
-             members in --server"
-        );
-        return Exit::Configuration.into();
-    }
     let mut roster = Roster::default();
     let answers = future::block_on(survey(named, server_stats));
     let responding: Vec<Address> =
@@ -65,7 +56,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         return future::block_on(print_members(arguments, roster));
     }
     if answers.iter().flatten().all(|server| server.mode.is_empty()) {
-        errln!("error: no server in --server provides the member list; list all members there");
+        // The row of a server that does not respond has its own cause and advice.
+        if !responding.is_empty() {
+            errln!("error: no server in --server provides the member list; list all members there");
+        }
         return print_status(arguments, named, answers, &roster);
     }
     // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
@@ -77,12 +71,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     let named = &arguments.client.server.servers;
-    let mut servers = Vec::new();
-    for (id, address) in roster.locate(named).await {
+    let (mut servers, located) = (Vec::new(), roster.locate(named).await);
+    let is_complete = located.iter().all(|(_, address)| address.is_some());
+    for (id, address) in located {
         match address {
             Some(address) => servers.push(address),
             None => errln!(
-                "warning: member {} is left out: the member list lacks the client address of some members; list them in \
+                "error: member {} is left out: the member list lacks the client address of some members; list them in \
                  --server",
                 id.to_u64()
             ),
@@ -93,7 +88,8 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     }
     // A standalone server has no member list.
     let servers = if servers.is_empty() { named } else { &servers };
-    print_status(arguments, servers, survey(servers, server_stats).await, &roster)
+    let exit = print_status(arguments, servers, survey(servers, server_stats).await, &roster);
+    if is_complete { exit } else { Exit::Unexpected.into() }
 }
 
 fn print_status(
@@ -122,14 +118,16 @@ fn print_status(
             Err(error) if arguments.json => {
                 outln!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));
             }
-            Err(error) => rows.push(vec![server.to_string(), format!("not responding: {error}")]),
+            Err(_) => rows.push(vec![server.to_string(), "not responding".to_owned()]),
         }
     }
     if !arguments.json {
-        outln!(
-            "{}",
-            table(&["server", "mode", "behind", "connections", "sessions", "nodes", "on disk", "version"], rows)
-        );
+        let table =
+            table(&["server", "mode", "behind", "connections", "sessions", "nodes", "on disk", "version"], rows);
+        // An error follows its row. In a cell, it would widen the column.
+        let errors = answers.iter().map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
+        let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
+        table.lines().zip(errors).for_each(|(line, error)| outln!("{line}{}", error.unwrap_or_default()));
     }
     if does_serve { Exit::Success } else { Exit::Unexpected }.into()
 }

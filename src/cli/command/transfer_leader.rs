@@ -80,16 +80,20 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
     // A member that is cut off must not name its former leader.
     client.sync("/").await?;
     let own_id = control::status(client, NO_MEMBER, 0).await?.id;
-    let mut draining = Vec::new();
-    // The leader does not know which members are draining. It does know about the members that cannot be asked.
+    let (mut draining, mut unchecked) = (Vec::new(), Vec::new());
+    // The leader does not know which members are draining.
     for id in members::current(client).await?.voters().iter().map(|sid| sid.to_u64().cast_signed()) {
-        let is_candidate = arguments.to.is_none_or(|to| to == id);
-        if is_candidate && control::status(client, id, 0).await.is_ok_and(|status| status.stats.is_draining()) {
-            draining.push(id);
+        if arguments.to.is_none_or(|to| to == id) {
+            match control::status(client, id, 0).await {
+                Ok(status) if status.stats.is_draining() => draining.push(id),
+                Ok(_) => {}
+                Err(_) => unchecked.push(id),
+            }
         }
     }
     let (successor, is_dry_run) = (arguments.to.unwrap_or(NO_MEMBER), arguments.dry_run);
-    Ok((own_id, control::send(client, &ControlRequest::TransferLeader { successor, draining, is_dry_run }).await?))
+    let request = ControlRequest::TransferLeader { successor, draining, unchecked, is_dry_run };
+    Ok((own_id, control::send(client, &request).await?))
 }
 
 /// Waits for the leader of an epoch after `epoch`. `successor` is given if it is the client's only server.

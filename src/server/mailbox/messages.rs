@@ -9,7 +9,6 @@
 //! Frontends do not send each other messages: a survey goes through the replica. Accepted sockets have their own
 //! mailboxes.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
 use proto::opcode::OpCode;
-use proto::record::{ControlEnvelope, ControlReply, ControlRequest};
+use proto::record::{ControlCaller, ControlEnvelope, ControlReply, ControlRequest};
 use storage::Wait;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -141,15 +140,11 @@ pub struct Write {
 pub struct ControlCall {
     /// The request to answer.
     pub asked: ReplyTo,
-    /// The client's session.
-    pub session: SessionId,
-    /// The client's identities.
-    pub identities: Arc<[Identity]>,
-    /// The client's address.
-    pub peer: SocketAddr,
+    /// The client.
+    pub caller: ControlCaller,
     /// The request.
     pub request: ControlRequest,
-    /// The limit for the lists in the reply, in bytes.
+    /// The limit for the request, and for the lists in the reply, in bytes.
     pub list_len_max: i32,
 }
 
@@ -305,6 +300,8 @@ pub enum ToServe {
     Facts(StatusQueryId, Box<RoleStatus>),
     /// The result of a control request.
     Controlled(Box<ControlCall>, Box<ControlReply>),
+    /// Log a control request of another member's client, which this server executes.
+    Executing(Box<(ControlRequest, ControlCaller)>),
     /// Report this server's status for a control request. Answered with `Described`.
     Describe(Box<ControlEnvelope>),
     /// The last message: the server is stopping. Send the remaining replies and close the connections.

@@ -4,13 +4,17 @@
 //! `member/transfer.rs` moves leadership. A frontend reports the status (`serve/dispatch/control.rs`).
 //!
 //! Invariant: every request gets exactly one reply, at the latest after [`REPLY_TIMEOUT_MS`]. A request is never repeated.
+//! Every member that a change passes through checks the client's permission.
 
 use ids::{Millis, SessionId};
+use proto::jute::encode;
 use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
+use tree::acl::perms;
 use tree::session::SessionState;
 
 use super::Replica;
 use crate::mailbox::messages::{ControlCall, ToServe};
+use crate::security::control::is_allowed;
 use crate::task::clock::Now;
 use crate::task::work;
 
@@ -36,7 +40,12 @@ impl Replica {
         };
         // Starting from the clock keeps a reply to an earlier process from matching a request of this one.
         let number = now.wall.to_i64().max(self.controls.last_number + 1);
-        let message = ControlMessage::Request { request: call.request.clone() };
+        let message = ControlMessage::Request { request: call.request.clone(), caller: call.caller.clone() };
+        // Another member would close the link on a packet that is too large.
+        if to != self.own_id() && encode(&message).len() > call.list_len_max as usize {
+            let reason = "the request is too large for another member; pass fewer credentials".to_owned();
+            return self.reply_to_control(call, ControlReply::Refused { reason });
+        }
         let envelope = ControlEnvelope { from: self.own_id(), to, number, list_len_max: call.list_len_max, message };
         self.controls.last_number = number;
         self.controls.waiting.push((number, now.monotonic.plus(REPLY_TIMEOUT_MS), call));
@@ -45,24 +54,31 @@ impl Replica {
 
     /// Handles an envelope for this member, or passes it on.
     pub(super) fn route_control(&mut self, envelope: ControlEnvelope, now: Now) {
+        if let Err(reason) = self.check_permission(&envelope.message) {
+            return self.answer_control(&envelope, Err(reason), now);
+        }
         if envelope.to != self.own_id() {
             return self.relay_control(envelope, now);
         }
         match envelope.message {
-            ControlMessage::Request { request: ControlRequest::Status { .. } } => {
+            ControlMessage::Request { request: ControlRequest::Status { .. }, .. } => {
                 self.post_to_core(0, ToServe::Describe(Box::new(envelope)));
             }
             ControlMessage::Request {
-                request: ControlRequest::TransferLeader { successor, ref draining, is_dry_run },
+                request: ControlRequest::TransferLeader { successor, ref draining, ref unchecked, is_dry_run },
+                ..
             } => {
-                let plan = self.plan_transfer(successor, draining);
+                let plan = self.plan_transfer(successor, draining, unchecked);
                 // The reply must leave before the handover closes the links.
                 self.answer_control(&envelope, plan.clone(), now);
-                if let (Ok(ControlReply::TransferLeader { successor, .. }), false) = (plan, is_dry_run) {
+                if let (Ok(ControlReply::TransferLeader { leader, successor, .. }), false) = (plan, is_dry_run)
+                    && successor != leader
+                {
+                    self.log_execution(&envelope);
                     self.transfer_leadership(successor, now);
                 }
             }
-            ControlMessage::Request { request: ControlRequest::CloseSession { session, is_dry_run } } => {
+            ControlMessage::Request { request: ControlRequest::CloseSession { session, is_dry_run }, .. } => {
                 let closed = self.close_on_request(&envelope, SessionId::new(session), is_dry_run, now);
                 self.answer_control(&envelope, closed, now);
             }
@@ -85,11 +101,14 @@ impl Replica {
     pub(super) fn expire_controls(&mut self, now: Now) {
         while self.controls.waiting.first().is_some_and(|(_, deadline, _)| *deadline <= now.monotonic) {
             let (.., call) = self.controls.waiting.remove(0);
-            let mut reason = format!("the member did not reply within {} s", REPLY_TIMEOUT_MS / 1000);
-            if !matches!(call.request, ControlRequest::Status { .. }) {
-                reason += ", but may still execute the request; check the result before you retry";
-            }
-            self.reply_to_control(call, ControlReply::Refused { reason });
+            let reason = format!("the member did not reply within {} s", REPLY_TIMEOUT_MS / 1000);
+            let reply = match call.request {
+                ControlRequest::Status { .. } => ControlReply::Refused { reason },
+                _ => ControlReply::Unknown {
+                    reason: reason + ", but may still execute the request; check the result before you retry",
+                },
+            };
+            self.reply_to_control(call, reply);
         }
     }
 
@@ -100,6 +119,29 @@ impl Replica {
 
     fn reply_to_control(&self, call: Box<ControlCall>, reply: ControlReply) {
         self.post_to_core(call.asked.origin.core, ToServe::Controlled(call, Box::new(reply)));
+    }
+
+    /// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
+    fn check_permission(&self, message: &ControlMessage) -> Result<(), String> {
+        let ControlMessage::Request { request, caller } = message else { return Ok(()) };
+        if matches!(request, ControlRequest::Status { .. })
+            || is_allowed(caller, perms::WRITE, &self.tree.borrow(), &self.settings.schemes)
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "no permission to write /zookeeper/config at member {}; give credentials with --auth",
+            self.own_id()
+        ))
+    }
+
+    /// Logs the user of a change that another member has sent, because the reply may never reach that member.
+    fn log_execution(&self, asked: &ControlEnvelope) {
+        if let ControlMessage::Request { request, caller } = &asked.message
+            && asked.from != self.own_id()
+        {
+            self.post_to_core(0, ToServe::Executing(Box::new((request.clone(), caller.clone()))));
+        }
     }
 
     /// Returns the member that must handle a request.
@@ -142,6 +184,7 @@ impl Replica {
         work::charge(ephemeral_count as u64);
         if !is_dry_run {
             tracing::info!(%session, "closing a session on request");
+            self.log_execution(asked);
             if is_local {
                 self.end_local(session);
             } else if !self.leads() {

@@ -41,6 +41,8 @@ pub enum AuditOutcome {
     Failure,
     /// The operation was started. Used for a server stop, whose result cannot be logged.
     Invoked,
+    /// The operation was sent to another member, which has not replied in time.
+    Unknown,
 }
 
 /// One audited operation.
@@ -71,6 +73,7 @@ impl AuditEvent<'_> {
             AuditOutcome::Success => "success",
             AuditOutcome::Failure => "failure",
             AuditOutcome::Invoked => "invoked",
+            AuditOutcome::Unknown => "unknown",
         };
         let all = [
             ("session", self.session.map(|session| format!("0x{:x}", session.to_i64()))),
@@ -144,7 +147,9 @@ impl AuditBatch {
         let line = if settings.is_json { event.json(target, Now::read().wall) } else { event.text(target) };
         match event.outcome {
             AuditOutcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
-            AuditOutcome::Success | AuditOutcome::Invoked => tracing::info!(target: AUDIT_TARGET, "{line}"),
+            AuditOutcome::Success | AuditOutcome::Invoked | AuditOutcome::Unknown => {
+                tracing::info!(target: AUDIT_TARGET, "{line}")
+            }
         }
     }
 

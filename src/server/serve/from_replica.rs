@@ -117,6 +117,7 @@ impl Frontend {
             ToServe::Ask(survey, word) => self.send_core_status(survey, word),
             ToServe::Facts(survey, facts) => self.on_status_part(survey, *facts, now),
             ToServe::Controlled(call, reply) => self.on_controlled(&call, &reply, now),
+            ToServe::Executing(call) => self.on_executing_control(&call.0, &call.1),
             ToServe::Describe(asked) => self.query_status_for_control(asked, now),
             ToServe::End => self.ended.notify(),
         }

@@ -1,8 +1,10 @@
 //! The commands that use control requests: `transfer-leader`, `cli close-session` and `cli top`. This file has what
 //! their tests share, and the cases with ZooKeeper members.
 
+mod authority;
 mod leader;
 mod sessions;
+mod top;
 
 use std::net::SocketAddr;
 
@@ -16,6 +18,7 @@ use crate::commands::ringkeeper;
 use crate::under_test;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
+const CONTROL_OP: i32 = 0x524b_0002;
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 /// Parts of the errors that a busy host can cause, and after which a command is repeated.

@@ -14,7 +14,12 @@ use crate::task::clock::Now;
 
 impl Replica {
     /// Returns the handover that a request would start, or why it is refused.
-    pub(in super::super) fn plan_transfer(&self, wanted: i64, draining: &[i64]) -> Result<ControlReply, String> {
+    pub(in super::super) fn plan_transfer(
+        &self,
+        wanted: i64,
+        draining: &[i64],
+        unchecked: &[i64],
+    ) -> Result<ControlReply, String> {
         let (leader, member) = (self.leader_id()?, self.member().expect("only members have leaders"));
         let epoch = member.peer.epochs().current.to_u32().into();
         if self.is_paused() {
@@ -31,7 +36,7 @@ impl Replica {
         if !self.leads() || member.peer.electorate().proposed().is_some() {
             return Err("the leader or the member list is changing; try again".to_owned());
         }
-        let successor = member.choose_successor(wanted, draining)?;
+        let successor = member.choose_successor(wanted, draining, unchecked)?;
         if !member.config.verifier().is_quorum(|sid| sid == member.me || member.follows_handover(sid)) {
             return Err("too few Ringkeeper members are up: they must form a quorum for a handover".to_owned());
         }
@@ -52,7 +57,7 @@ impl Replica {
 
 impl Member {
     /// Returns `wanted` if it can lead. If none is wanted, returns the member with the least lag, and then the highest id.
-    fn choose_successor(&self, wanted: i64, draining: &[i64]) -> Result<i64, String> {
+    fn choose_successor(&self, wanted: i64, draining: &[i64], unchecked: &[i64]) -> Result<i64, String> {
         let id = |status: &LearnerStatus| status.sid.to_u64().cast_signed();
         let mut candidates = self.members();
         candidates.retain(|status| !status.is_joining && (wanted == NO_MEMBER || id(status) == wanted));
@@ -61,6 +66,9 @@ impl Member {
         for status in &candidates {
             match self.obstacle(status, draining.contains(&id(status))) {
                 Some(obstacle) => reasons.push(format!("member {} {obstacle}", id(status))),
+                None if unchecked.contains(&id(status)) => {
+                    reasons.push(format!("member {} did not report whether it is draining; try again", id(status)));
+                }
                 None => return Ok(id(status)),
             }
         }

@@ -5,17 +5,16 @@
 
 use std::cmp::Reverse;
 use std::slice;
-use std::sync::Arc;
 
 use ids::SessionId;
 use proto::jute::{decode, encode};
-use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
+use proto::record::{ControlCaller, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
 use tree::acl::perms;
 use tree::code::Code;
-use tree::tree::CONFIG;
 
 use crate::mailbox::messages::{ControlCall, ToReplica};
 use crate::security::audit::{AuditEvent, AuditOutcome};
+use crate::security::control::{identities, is_allowed};
 use crate::serve::Frontend;
 use crate::serve::auth::audit::user_names;
 use crate::serve::auth::java_address;
@@ -52,35 +51,24 @@ impl Frontend {
         let (Some(asked), Some(conn)) = (self.next_request_id(question.conn), self.conn(question.conn)) else {
             return Ok(());
         };
-        let (session, identities, peer) = (conn.session, Arc::clone(&conn.identities), conn.link.peer_addr());
-        let call = ControlCall { asked, session, identities, peer, request, list_len_max };
-        let is_allowed = self
-            .tree
-            .borrow()
-            .get(CONFIG)
-            .is_some_and(|node| self.settings.schemes.allow(node.acl(), needed, &call.identities));
-        if !is_allowed {
-            self.audit_control(&call, AuditOutcome::Failure);
+        let caller = ControlCaller {
+            session: conn.session.to_i64(),
+            ip: java_address(conn.link.peer_addr().ip()),
+            identities: conn.identities.iter().map(|one| (one.scheme.to_string(), one.id.to_string())).collect(),
+        };
+        if !is_allowed(&caller, needed, &self.tree.borrow(), &self.settings.schemes) {
+            self.audit_control(&request, &caller, AuditOutcome::Failure);
             self.log_auth_failure(question.conn, "no permission on /zookeeper/config", "control request refused");
             return Err(Code::NoAuth);
         }
-        self.to_replica.post(ToReplica::Control(Box::new(call)));
+        self.to_replica.post(ToReplica::Control(Box::new(ControlCall { asked, caller, request, list_len_max })));
         self.enqueue(question, Wait::Commit { ticket: asked.ticket });
         Ok(())
     }
 
     /// Replies to a control request. Its result is logged even if the client has disconnected meanwhile.
     pub(crate) fn on_controlled(&mut self, call: &ControlCall, reply: &ControlReply, now: Now) {
-        if let Some((operation, target)) = change(&call.request) {
-            let peer = call.peer;
-            if let ControlReply::Refused { reason } = reply {
-                tracing::warn!(%peer, operation, target, "control request refused: {reason}");
-                self.audit_control(call, AuditOutcome::Failure);
-            } else {
-                tracing::info!(%peer, operation, target, "control request accepted");
-                self.audit_control(call, AuditOutcome::Success);
-            }
-        }
+        self.log_result(call, reply);
         let id = call.asked.origin.conn;
         let Some(conn) = self.conn(id).filter(|conn| conn.awaits_control()) else { return };
         let at = conn.queue.len() - 1;
@@ -88,13 +76,43 @@ impl Frontend {
         self.run_queue(id, now);
     }
 
-    fn audit_control(&mut self, call: &ControlCall, outcome: AuditOutcome) {
-        let (Some(settings), Some((operation, target))) = (&self.settings.audit, change(&call.request)) else { return };
-        let (user, ip) = (user_names(&call.identities, settings, &self.settings.schemes), java_address(call.peer.ip()));
+    /// Logs a change that this server executes for another member's client.
+    pub(crate) fn on_executing_control(&mut self, request: &ControlRequest, caller: &ControlCaller) {
+        let Some((operation, target)) = change(request) else { return };
+        let identities = identities(caller);
+        let users: Vec<&str> = identities.iter().map(|identity| self.settings.schemes.user_name(identity)).collect();
+        tracing::info!(ip = %caller.ip, ?users, operation, target, "executing a control request from another member");
+        self.audit_control(request, caller, AuditOutcome::Success);
+    }
+
+    fn log_result(&mut self, ControlCall { request, caller, .. }: &ControlCall, reply: &ControlReply) {
+        let (Some((operation, target)), ip) = (change(request), &caller.ip) else { return };
+        let outcome = match reply {
+            // Like a dry run, this changes nothing.
+            ControlReply::TransferLeader { leader, successor, .. } if leader == successor => return,
+            ControlReply::Refused { reason } => {
+                tracing::warn!(%ip, operation, target, "control request refused: {reason}");
+                AuditOutcome::Failure
+            }
+            ControlReply::Unknown { reason } => {
+                tracing::warn!(%ip, operation, target, "the result of a control request is unknown: {reason}");
+                AuditOutcome::Unknown
+            }
+            _ => {
+                tracing::info!(%ip, operation, target, "control request accepted");
+                AuditOutcome::Success
+            }
+        };
+        self.audit_control(request, caller, outcome);
+    }
+
+    fn audit_control(&mut self, request: &ControlRequest, caller: &ControlCaller, outcome: AuditOutcome) {
+        let (Some(settings), Some((operation, target))) = (&self.settings.audit, change(request)) else { return };
+        let user = user_names(&identities(caller), settings, &self.settings.schemes);
         let event = AuditEvent {
-            session: Some(call.session),
+            session: Some(SessionId::new(caller.session)),
             user: &user,
-            ip: Some(&ip),
+            ip: Some(&caller.ip),
             operation,
             znode: None,
             znode_type: None,
@@ -105,16 +123,24 @@ impl Frontend {
     }
 
     /// Returns the reply to a status request. `summary` is the output of `srvr`.
-    pub(crate) fn control_status(&self, asked: &ControlEnvelope, query: &StatusQuery, summary: String) -> ControlReply {
-        let wanted = match asked.message {
-            ControlMessage::Request { request: ControlRequest::Status { session, .. } } => SessionId::new(session),
-            _ => SessionId::NONE,
+    pub(crate) fn control_status(
+        &self,
+        asked: &ControlEnvelope,
+        query: &StatusQuery,
+        summary: String,
+        now: Now,
+    ) -> ControlReply {
+        let (wanted, shows_ids) = match &asked.message {
+            ControlMessage::Request { request: ControlRequest::Status { session, .. }, caller } => {
+                (SessionId::new(*session), self.shows_session_ids(caller))
+            }
+            _ => (SessionId::NONE, false),
         };
         let is_listed = |conn: &&ConnStatus| {
             conn.session.as_ref().is_some_and(|session| wanted == SessionId::NONE || session.id == wanted)
         };
-        let mut listed: Vec<&ConnStatus> = query.serve.iter().flat_map(|core| &core.conns).filter(is_listed).collect();
-        listed.sort_unstable_by_key(|conn| Reverse(conn.received));
+        let listed = busiest_first(query.serve.iter().flat_map(|core| &core.conns).filter(is_listed).collect(), now);
+        let lines: Vec<String> = asked.fit(listed.iter().map(|conn| cons_line(conn, shows_ids))).collect();
         let ensemble = query.replica.ensemble.as_ref();
         ControlReply::Status {
             member: asked.to,
@@ -122,9 +148,44 @@ impl Frontend {
             epoch: ensemble.map_or(0, |ensemble| ensemble.epoch.into()),
             has_session: self.tree.borrow().has_session(wanted),
             summary,
-            connections: asked.fit(listed.into_iter().map(|conn| report::cons(slice::from_ref(conn)))).collect(),
+            connections: lines.concat(),
+            average_rates: listed[..lines.len()].iter().map(|conn| average_rate(conn, now)).collect(),
+            unlisted_count: (listed.len() - lines.len()) as i64,
         }
     }
+
+    /// Whether a client may see session ids. A session's password follows from its id, so the id suffices to close it.
+    fn shows_session_ids(&self, caller: &ControlCaller) -> bool {
+        self.settings.whitelist.allows("cons")
+            || is_allowed(caller, perms::WRITE, &self.tree.borrow(), &self.settings.schemes)
+    }
+}
+
+/// Sorts connections by the better of two ranks: by their requests in total, and by their average rate. A list that is
+/// cut short then still has a busy client that has only just connected.
+fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
+    conns.sort_unstable_by_key(|conn| Reverse(conn.received));
+    let mut ranked: Vec<(usize, &ConnStatus)> = conns.into_iter().enumerate().collect();
+    ranked.sort_by_cached_key(|(_, conn)| Reverse(average_rate(conn, now)));
+    for (by_rate, (rank, _)) in ranked.iter_mut().enumerate() {
+        *rank = by_rate.min(*rank);
+    }
+    ranked.sort_unstable_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, conn)| conn).collect()
+}
+
+/// Returns the requests per second since a connection was opened, over at least one second.
+fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
+    let age_ms = conn.session.as_ref().map_or(0, |session| now.wall.to_i64() - session.established_ms);
+    conn.received.cast_signed().saturating_mul(1000) / age_ms.max(1000)
+}
+
+fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
+    let mut conn = conn.clone();
+    if !shows_id && let Some(session) = &mut conn.session {
+        session.id = SessionId::NONE;
+    }
+    report::cons(slice::from_ref(&conn))
 }
 
 /// Returns the name and the target of a request for the logs, or `None` if it changes nothing.

@@ -172,7 +172,7 @@ impl Frontend {
         if let Requester::Control(asked) = &survey.requester {
             survey.command = FourLetterCommand::Srvr;
             let reply = match survey.missing {
-                0 => self.control_status(asked, &survey, self.status_query_output(&survey, now)),
+                0 => self.control_status(asked, &survey, self.status_query_output(&survey, now), now),
                 _ => ControlReply::Refused { reason: "the member is overloaded; try again".to_owned() },
             };
             return self.to_replica.post(ToReplica::Described(Box::new(asked.answer(reply))));

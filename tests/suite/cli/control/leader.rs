@@ -74,10 +74,13 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     refused(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
     ensemble.member(3).wait_for_log("operation=transferLeader\ttarget=9\tresult=failure");
     refused(&ensemble, " --to 4", "member 4 is an observer");
+    transfer(&ensemble, 3, 1);
+    let line = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
+    for index in [0, 3] {
+        ensemble.member(index).wait_for_log(line);
+    }
     transfer(&ensemble, 3, 0);
-    ensemble
-        .member(3)
-        .wait_for_log("user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=1\tresult=success");
+    ensemble.wait_for_agreement();
 
     ringkeeper(&["drain", "--force", &ensemble.admin_address(1).to_string()], None).expect_success("drain");
     refused(&ensemble, " --to 2", "member 2 is draining");

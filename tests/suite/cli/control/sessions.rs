@@ -11,10 +11,10 @@ use support::server::{self, free_address};
 use support::transcript::Transcript;
 use support::wire::{Writer, code, opcode};
 
-use super::{BINARY, anonymous, assert_expired, assert_fails, close_line, json, operate, settings, three, transfer};
+use super::{
+    BINARY, CONTROL_OP, anonymous, assert_expired, assert_fails, close_line, json, operate, settings, three, transfer,
+};
 use crate::{start, under_test};
-
-const CONTROL_OP: i32 = 0x524b_0002;
 
 /// Opens a session that sends more requests than any command does.
 fn noisy_session(ensemble: &Ensemble, index: usize) -> Session {

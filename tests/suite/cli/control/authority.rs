@@ -1,0 +1,59 @@
+//! Which members check the permission for a control request, and what they write to their audit logs.
+
+use support::ensemble::Ensemble;
+use support::wire::Writer;
+
+use super::{CONTROL_OP, anonymous, assert_expired, assert_fails, close_line, operate, settings, three, transfer};
+use crate::under_test;
+
+#[test]
+fn a_follower_that_skips_acls_cannot_grant_a_change() {
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
+    ensemble.change_settings(0, |own| own.property("zookeeper.skipACL", "yes"));
+    (0..3).for_each(|index| ensemble.spawn(index));
+    transfer(&ensemble, 1, 2);
+    ensemble.wait_for_agreement();
+    let mut session = ensemble.session(1);
+    for line in [&*close_line(&session), "transfer-leader --to 2"] {
+        assert_fails(&anonymous(ensemble.address(0), line), "no permission to write /zookeeper/config at member 3");
+    }
+    session.sync();
+    operate(&ensemble, ensemble.address(0), &close_line(&session)).expect_success("close-session");
+    let target = format!("operation=closeSession\ttarget={:#x}", session.id());
+    ensemble.member(2).wait_for_log(&format!("user=127.0.0.1,super\tip=127.0.0.1\t{target}\tresult=success"));
+}
+
+#[test]
+fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_executes_it() {
+    let mut ensemble = three(settings().property("zookeeper.skipACL", "yes"));
+    let leader = ensemble.wait_for_agreement();
+    let via = (leader + 1) % 3;
+    let (victim, mut operator) = (ensemble.session(via), ensemble.session(via));
+    let target = format!("operation=closeSession\ttarget={:#x}", victim.id());
+    ensemble.stop(leader);
+    let reply = operator.call(CONTROL_OP, &Writer::new().int(3).long(victim.id()).byte(0).done()).unwrap();
+    ensemble.cont(leader);
+    assert!(String::from_utf8_lossy(&reply).contains("may still execute"), "{reply:?}");
+    ensemble.member(via).wait_for_log(&format!("{target}\tresult=unknown"));
+    ensemble.member(leader).wait_for_log(&format!("user=127.0.0.1\tip=127.0.0.1\t{target}\tresult=success"));
+    assert_expired(&ensemble, via, victim);
+
+    // An audit line is written before the reply is sent.
+    transfer(&ensemble, via, leader);
+    assert!(!ensemble.logs().contains("operation=transferLeader"), "{}", ensemble.logs());
+
+    let id = via as i64 + 1;
+    let unchecked = Writer::new().int(2).long(id).int(0).int(1).long(id).byte(1).done();
+    ensemble.wait_for("a refusal", |_| {
+        let reply = ensemble.session(via).call(CONTROL_OP, &unchecked).unwrap();
+        String::from_utf8_lossy(&reply).contains("did not report whether it is draining").then_some(())
+    });
+}
+
+#[test]
+fn identities_that_do_not_fit_into_a_packet_are_not_relayed() {
+    let ensemble = three(settings().property("jute.maxbuffer", 4096));
+    let users: Vec<String> = (0..5).map(|at| format!("--auth digest:{at}{}:secret", "x".repeat(1000))).collect();
+    let server = ensemble.address(ensemble.wait_for_agreement());
+    assert_fails(&operate(&ensemble, server, &format!("cli top {}", users.join(" "))), "pass fewer credentials");
+}
