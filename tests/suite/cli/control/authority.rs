@@ -53,7 +53,7 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
 #[test]
 fn identities_that_do_not_fit_into_a_packet_are_not_relayed() {
     let ensemble = three(settings().property("jute.maxbuffer", 4096));
-    let users: Vec<String> = (0..5).map(|at| format!("--auth digest:{at}{}:secret", "x".repeat(1000))).collect();
+    let line = format!("cli top --auth digest:{}:s", "x".repeat(4050));
     let server = ensemble.address(ensemble.wait_for_agreement());
-    assert_fails(&operate(&ensemble, server, &format!("cli top {}", users.join(" "))), "pass fewer credentials");
+    ensemble.wait_for("a refusal", |_| anonymous(server, &line).stderr.contains("too large for another").then_some(()));
 }
