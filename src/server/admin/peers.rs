@@ -29,12 +29,17 @@ const SRVR_LEN_MAX: u64 = 4096;
 /// Maximum response length. The output of `mntr` is about 16 KB, plus some lines for each top-level znode.
 const MNTR_LEN_MAX: u64 = 4 << 20;
 
-pub(super) fn ensemble(report: &StatusReport) -> Option<EnsembleConfig> {
-    EnsembleConfig::parse(&String::from_utf8_lossy(&report.membership)).ok()
+/// Returns the member list in the tree or, if this member has not had a leader that would store it there, the configured one.
+pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<EnsembleConfig> {
+    let text = match &config.membership {
+        Some(membership) if report.membership.is_empty() => membership.text().into(),
+        _ => String::from_utf8_lossy(&report.membership),
+    };
+    EnsembleConfig::parse(&text).ok()
 }
 
-pub(super) fn members(report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
-    ensemble(report).map(|ensemble| ensemble.members().clone()).unwrap_or_default()
+pub(super) fn members(config: &Config, report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
+    ensemble(config, report).map(|ensemble| ensemble.members().clone()).unwrap_or_default()
 }
 
 /// Returns the client addresses of the other members. A member with the same address as ours is omitted, because the
@@ -42,7 +47,7 @@ pub(super) fn members(report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
 pub(super) fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Address)> {
     let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else { return Vec::new() };
     let known = Address { host: "localhost".into(), port: own_address(&config.local).port };
-    let members = members(report);
+    let members = members(config, report);
     let own = members.get(&me).map(|spec| client_address(spec, &known));
     let others = members.iter().filter(|(sid, _)| **sid != me).map(|(sid, spec)| (*sid, client_address(spec, &known)));
     others.filter(|(_, address)| Some(address) != own.as_ref()).collect()

@@ -32,7 +32,8 @@ pub(super) async fn members(office: &AdminState) -> Result<Vec<MemberLoad>, Fail
 
 async fn ask_all(office: &AdminState) -> Result<Responses, Failure> {
     let report = own_status(office).await?;
-    let mut responses: Responses = peers::members(&report).into_keys().map(|sid| (sid.to_u64(), None)).collect();
+    let mut responses: Responses =
+        peers::members(&office.config, &report).into_keys().map(|sid| (sid.to_u64(), None)).collect();
     for (sid, response) in peers::ask(peers::addresses(&office.config, &report)).await {
         // Do not count our own connection.
         let response = response.map(|stats| ServerStats { connections: stats.connections.saturating_sub(1), ..stats });

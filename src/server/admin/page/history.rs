@@ -211,7 +211,7 @@ impl PageHistory {
             "warnings": recent::warnings_count(),
             "server": state.report.as_ref().map(|report| server(report, state.uptime)),
             "members": state.report.as_ref().map(|report| members::all(config, report, &state.members)),
-            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(report, &state.members)),
+            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members)),
             "names": names.collect::<Vec<_>>(),
             "rows": rows.collect::<Vec<_>>(),
             "member_names": members::row_names().collect::<Vec<_>>(),

@@ -145,8 +145,8 @@ fn since_ms(reading: &Reading, last: Option<&LastPoll>, has_new_leader: bool) ->
 }
 
 /// Returns whether the serving members form a quorum that the loss of one member could break.
-pub fn is_quorum_at_risk(report: &StatusReport, heard: &PolledMembers) -> bool {
-    let Some(ensemble) = ensemble(report) else { return false };
+pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, heard: &PolledMembers) -> bool {
+    let Some(ensemble) = ensemble(config, report) else { return false };
     let is_up =
         |sid: Sid| heard.last.get(&sid).is_some_and(|last| matches!(last.reading.mode(), Some("leader" | "follower")));
     let verifier = ensemble.verifier();
@@ -193,7 +193,7 @@ pub fn all(config: &Config, report: &StatusReport, heard: &PolledMembers) -> Val
     let facts = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
     let facts: BTreeMap<Sid, &LearnerStatus> = facts.map(|facts| (facts.sid, facts)).collect();
     let asked: BTreeSet<Sid> = addresses(config, report).into_iter().map(|(sid, _)| sid).collect();
-    let members = members(report).into_iter().map(|(sid, spec)| {
+    let members = members(config, report).into_iter().map(|(sid, spec)| {
         let unknown = || json!({ "cannot_be_asked": !asked.contains(&sid) });
         let mut member = heard.last.get(&sid).map_or_else(unknown, polled);
         member["id"] = json!(sid.to_u64());

@@ -29,7 +29,7 @@ function headline({ server, members, silent_since_ms: silentSince, is_at_the_edg
   if (!leader && server.leader === null) {
     const there = members.filter((member) => !member.is_observer && !missing.includes(member)).length;
     const since = members.find((member) => member.is_here)?.since_ms;
-    return { level: 'bad', text: `No leader since ${known(since, clock)}. Writes are unavailable. ${there} of ${server.quorum_size} voting members ${there === 1 ? 'is' : 'are'} responding.` };
+    return { level: 'bad', text: `No leader${typeof since === 'number' ? ` since ${clock(since)}` : ''}. Writes are unavailable. ${there} of ${server.quorum_size} voting members ${there === 1 ? 'is' : 'are'} responding.` };
   }
   const leads = `Server ${leader?.id ?? server.leader} is the leader`;
   if (server.mode === 'leaderelection') return { level: 'bad', text: `${leads}. This server is not serving clients yet.` };
