@@ -115,7 +115,7 @@ impl Metrics {
 
     /// Counts a request for `path` that was rejected by a hard quota.
     pub fn over_quota(&mut self, path: &str) {
-        let namespace = namespaces::key(path.split('/').nth(1).unwrap_or_default().as_bytes());
+        let namespace = namespaces::quota_key(path.split('/').nth(1).unwrap_or_default());
         if self.over_quota.len() < NAMESPACES_MAX || self.over_quota.contains_key(&*namespace) {
             *self.over_quota.entry(namespace.into()).or_default() += 1;
         }

@@ -93,6 +93,15 @@ fn prometheus_has_a_summary_with_a_key() {
 }
 
 #[test]
+fn a_quota_keeps_a_name_that_cannot_break_a_line() {
+    let server = start(Settings::new());
+    let paths = ["/app:prod", "/zookeeper/quota/app:prod", "/zookeeper/quota/app:prod/zookeeper_limits"];
+    let mut session = Session::open(server.address());
+    paths.iter().for_each(|path| drop(session.create(path, b"", 0).expect("it serves")));
+    assert!(lines(&server).iter().any(|line| line.starts_with("zk_app:prod_quota_count_limit_per_namespace")));
+}
+
+#[test]
 fn names_are_escaped_and_bounded() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());

@@ -88,7 +88,16 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     }
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
-    check_directories(&OsDisk::new(), config, &paths).await.map(drop)
+    let dir_check::DirCheck { paths, misfit, .. } = dir_check::check(&OsDisk::new(), config, &paths).await?;
+    match misfit.filter(|misfit| !(has_lost_segments(misfit, &paths) && damage::can_heal(config, &paths))) {
+        Some(misfit) => Err(RunError::DataDirectory(DirAdvice { config, paths: &paths }.on(&misfit).into())),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether only the log's files are missing. Its directory would be missing too if its disk were not mounted.
+fn has_lost_segments(misfit: &DirMismatch, paths: &DataPaths) -> bool {
+    *misfit == DirMismatch::LogGone && paths.log().is_dir()
 }
 
 /// Examines the directories, and fails if they do not belong together.
@@ -148,8 +157,7 @@ async fn recover_with(
     let refuse = |misfit| Err(RunError::DataDirectory(advice.on(&misfit).into()));
     let heals = on_damage == OnDamage::Heal && damage::can_heal(config, &paths);
     match misfit {
-        // The log's directory would be missing too if its disk were not mounted.
-        Some(DirMismatch::LogGone) if heals && paths.log().is_dir() => {
+        Some(misfit) if heals && has_lost_segments(&misfit, &paths) => {
             return start_empty(advice, kept, strategy, &format!("{} has no log segment", paths.log().display())).await;
         }
         Some(misfit) => return refuse(misfit),
@@ -167,7 +175,8 @@ async fn recover_with(
         let damage = format!("the log in {} ends at zxid {ends}, but had reached {reached}", paths.log().display());
         return start_empty(advice, kept, strategy, &damage).await;
     }
-    let (keeper, mut tree, cost) = match open(&disk, advice, &mut kept, strategy).await {
+    // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
+    let (keeper, mut tree, cost) = match open(&OsDisk::new(), advice, &mut kept, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error).filter(|_| heals) {
             Some(damage) => return start_empty(advice, kept, strategy, &damage).await,

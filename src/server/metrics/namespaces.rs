@@ -62,6 +62,12 @@ pub fn key(name: &[u8]) -> String {
     key
 }
 
+/// Returns the form of a namespace in the quota metrics: the name itself, unless that would break a line of `mntr`.
+pub fn quota_key(name: &str) -> String {
+    let breaks_line = name.contains(|letter: char| letter.is_whitespace() || letter.is_control());
+    if breaks_line { key(name.as_bytes()) } else { name.to_owned() }
+}
+
 impl Namespaces {
     /// Records a read of `path` that returned `len` bytes of data or of children's names.
     pub fn read(&mut self, path: &str, len: usize) {

@@ -123,7 +123,7 @@ pub fn quotas(out: &mut String, tree: &Tree) {
             usage.bytes(),
         ];
         let namespace = path[QUOTA_ROOT.len()..].split('/').nth(1).unwrap_or_default();
-        let sum = sums.entry(namespaces::key(namespace.as_bytes())).or_default();
+        let sum = sums.entry(namespaces::quota_key(namespace)).or_default();
         for (sum, value) in sum.iter_mut().zip(values).filter(|(_, value)| *value > -1) {
             *sum = Some(sum.unwrap_or(0) + value);
         }
