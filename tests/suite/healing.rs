@@ -43,7 +43,9 @@ fn first_segment(dir: &Path) -> PathBuf {
 
 /// Overwrites the first block of records in a member's log, and returns the damaged file's contents.
 fn damage_log(ensemble: &Ensemble, index: usize) -> Vec<u8> {
-    let path = first_segment(&base(ensemble, index).join("log"));
+    // A ZooKeeper leader may send a snapshot to a new member, which begins a new generation.
+    let paths = ["history-1", "log"].map(|name| first_segment(&base(ensemble, index).join(name)));
+    let path = paths.into_iter().find(|path| path.exists()).expect("the member has a log");
     let mut bytes = fs::read(&path).expect("the member has a log");
     bytes[4096..8192].fill(0);
     fs::write(&path, &bytes).expect("the file is ours");
@@ -71,7 +73,7 @@ fn spawn_damaged(ensemble: &mut Ensemble, index: usize) {
 }
 
 fn assert_not_serving(ensemble: &Ensemble, index: usize) {
-    let answer = ask(ensemble.address(index), "srvr").expect("it listens");
+    let answer = ensemble.wait_for("an answer", |ensemble| ask(ensemble.address(index), "srvr").ok());
     assert!(answer.contains("not currently serving"), "member {index}: {answer}");
 }
 
@@ -147,6 +149,8 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     fs::create_dir(base(&ensemble, 0).join("history-1")).unwrap();
     fs::copy(&segment, first_segment(&base(&ensemble, 0).join("history-1"))).unwrap();
     fs::rename(&segment, prepared).unwrap();
+    crate::commands::ringkeeper(&["check-config"], Some(&ensemble.member(0).config_path()))
+        .expect_success("check-config");
     spawn_damaged(&mut ensemble, 0);
     [2, 1].into_iter().for_each(|index| ensemble.spawn(index));
     ensemble.wait_until_all_serve();

@@ -86,7 +86,7 @@ fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
     let server = start(Settings::new());
     let path = server.directory().join("page.html");
     // The run ends with the interrupt, so it cannot end before the fault.
-    let fault = format!("1s=kill -9 {}; sleep 1; kill -INT $PPID", server.process_id().unwrap());
+    let fault = format!("1s=kill -9 {}; sleep 5; kill -INT $PPID", server.process_id().unwrap());
     let mut bench = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     bench.args(["bench", "--server", &server.connect_string(), "--fault", &fault, "--html"]).arg(&path);
     bench.args("--sessions 1 --nodes 10 --rate 100 --warm-up 0 --time 100s --keep".split(' '));

@@ -96,7 +96,8 @@ fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
     let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], slow);
     // A survivor needs data, and opening a session is a write.
     let _session = ensemble.session(0);
-    (0..3).for_each(|index| ensemble.kill(index));
+    // A member can reply before its own log has the write, so it must not be killed.
+    (0..3).for_each(|index| ensemble.terminate(index));
     run(Command::new("chown").args(["-R", "65534"]).arg(ensemble.member(0).directory()), LIMIT).expect_success("chown");
     assert_keeps_the_owner(ensemble.member(0), "recover --yes CFG");
 

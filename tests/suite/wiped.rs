@@ -79,10 +79,10 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     }
     crate::commands::ringkeeper(&["recover", "--yes"], Some(&ensemble.member(0).config_path()))
         .expect_success("recover");
+    let starts = |ensemble: &Ensemble| ensemble.member(0).log().matches("listening for elections").count();
+    let before = starts(&ensemble);
     ensemble.spawn(0);
-    ensemble.wait_for("the second start", |ensemble| {
-        (ensemble.member(0).log().matches("listening for elections").count() > 1).then_some(())
-    });
+    ensemble.wait_for("the election port", |ensemble| (starts(ensemble) > before).then_some(()));
     [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));

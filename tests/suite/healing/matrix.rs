@@ -54,8 +54,8 @@ fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
 fn filled() -> Ensemble {
     let mut ensemble = Ensemble::start(&three(), settings().line("snapCount", 40));
     write(&ensemble, 0..WRITES / 3);
+    (0..3).for_each(|index| drop(ensemble.member(index).wait_for_log("snapshot written")));
     for index in 0..3 {
-        ensemble.member(index).wait_for_log("snapshot written");
         ensemble.kill(index);
         ensemble.change_settings(index, |settings| settings.line("snapCount", 1_000_000));
     }

@@ -223,6 +223,9 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     let mut ensemble = reconfigurable(&ours());
     let (data, dir) = (ensemble.member(0).data_dir(), ensemble.member(0).directory().to_owned());
     let (log, early_log, moved) = (data.join(BASE).join("log"), dir.join("early log"), dir.join("moved"));
+    // With a later `identity`, the member would notice the shorter log and heal.
+    let identity = data.join(BASE).join("identity");
+    let early_identity = fs::read(&identity).expect("it is ours");
     copy_files(&log, &early_log);
     let mut session = ensemble.session(0);
     let zxid = session.set("/before", b"", -1).expect("it serves").mzxid.cast_unsigned();
@@ -238,6 +241,7 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     copy_files(&moved, &data);
     fs::remove_dir_all(&log).expect("it is ours");
     fs::rename(&early_log, &log).expect("it is ours");
+    fs::write(&identity, early_identity).expect("it is ours");
 
     [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
     expect_exit(&mut ensemble, 0, "may lack writes that the member has acknowledged", 1);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
 use support::client::Session;
-use support::ensemble::{Ensemble, Mode};
+use support::ensemble::Ensemble;
 use support::proxy::Proxy;
 use support::server;
 use support::transcript::Transcript;
@@ -90,7 +90,7 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     ensemble.kill(2);
     refused(&ensemble, " --to 3", "member 3 is down");
     refused(&ensemble, "", "no other member can lead (member 2 is draining");
-    assert_eq!(ensemble.mode(0), Some(Mode::Leader));
+    assert_eq!(ensemble.wait_for_leader(), 0);
 
     ensemble.kill(1);
     ensemble.wait_for("the loss of the quorum", |ensemble| ensemble.mode(0).is_none().then_some(()));
