@@ -78,10 +78,11 @@ fn cases(image: &Image) -> Vec<(Block, Fault)> {
 
 /// Starts a member, and returns the zxid and epoch with which it votes, or `None` if it has found damage.
 fn start(ensemble: &mut Ensemble, index: usize) -> Option<String> {
-    let before = ensemble.member(index).log().len();
+    // A log with thousands of starts would take longer to read than a case takes to run.
+    std::fs::write(ensemble.member(index).directory().join("server.log"), "").expect("it is ours");
     ensemble.spawn(index);
     ensemble.wait_for("election", |ensemble| {
-        let log = &ensemble.member(index).log()[before..];
+        let log = ensemble.member(index).log();
         let (history, _) = log.split_once("looking for a leader")?.1.split_once('\n')?;
         Some((!log.contains(DAMAGED)).then(|| history.to_owned()))
     })
