@@ -6,7 +6,7 @@
 //!
 //! Invariant: a disk is replaced only if neither the current nor any proposed configuration includes the server, and
 //! all other servers have stored the current one. A server with an older configuration would assume that the wiped
-//! server still has its data.
+//! server still has its data. So would a leader that has not noticed the end of its connection, and might add it.
 
 use std::cell::RefCell;
 use std::io;
@@ -46,6 +46,8 @@ pub struct Operator {
     written: Vec<u64>,
     /// The number of times that each server's disk has been replaced.
     replaced: Vec<u32>,
+    /// The learners that each server last had a connection to.
+    learners: Vec<Vec<Sid>>,
 }
 
 /// What a server starts with.
@@ -63,7 +65,8 @@ pub struct Start {
 impl Operator {
     /// Creates an operator for `servers` servers, with the initial configuration `first`.
     pub fn new(servers: usize, first: Arc<EnsembleConfig>) -> Operator {
-        Operator { current: first, proposed: Vec::new(), written: vec![0; servers], replaced: vec![0; servers] }
+        let (written, replaced, learners) = (vec![0; servers], vec![0; servers], vec![Vec::new(); servers]);
+        Operator { current: first, proposed: Vec::new(), written, replaced, learners }
     }
 
     /// Decides the configuration and data directory of a server that starts on `disk`.
@@ -88,7 +91,11 @@ impl Operator {
         let version = self.current.version();
         let counts = |config: &EnsembleConfig| config.member(me).is_some();
         let knows = |(other, written): (NodeId, &u64)| other == node || *written == version;
-        !counts(&self.current) && !self.proposed.iter().any(counts) && self.written.iter().enumerate().all(knows)
+        let is_connected = self.learners.iter().any(|learners| learners.contains(&me));
+        !is_connected
+            && !counts(&self.current)
+            && !self.proposed.iter().any(counts)
+            && self.written.iter().enumerate().all(knows)
     }
 
     /// Returns the current configuration, with this server added if it is not a member.
@@ -104,6 +111,11 @@ impl Operator {
     /// Records that a leader has proposed a configuration.
     pub fn on_proposed(&mut self, config: EnsembleConfig) {
         self.proposed.push(config);
+    }
+
+    /// Records which learners a server has a connection to.
+    pub fn note_learners(&mut self, node: NodeId, member: &Member) {
+        self.learners[node] = member.peer().handlers().map(|(_, handler)| handler.sid).collect();
     }
 
     fn on_committed(&mut self, config: EnsembleConfig) {

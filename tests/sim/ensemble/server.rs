@@ -111,11 +111,17 @@ impl Server {
 
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
-        if !context.wants_notes() {
-            return self.handle(event, context);
+        if context.wants_notes() {
+            let lines = log_capture::capture(|| self.handle(event, context));
+            lines.into_iter().for_each(|line| context.note(|| line));
+        } else {
+            self.handle(event, context);
         }
-        let lines = log_capture::capture(|| self.handle(event, context));
-        lines.into_iter().for_each(|line| context.note(|| line));
+        if let (Some(operator), Some(roles)) = (&self.setup.operator, &self.roles)
+            && let Some(member) = roles.replica.borrow().member()
+        {
+            operator.borrow_mut().note_learners(context.id(), member);
+        }
     }
 
     fn handle(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
