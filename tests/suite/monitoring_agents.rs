@@ -194,28 +194,24 @@ fn monitoring_made_for_zookeeper_finds_what_it_reads() {
     let (kind, operators) = (under_test(), free_address());
     let alone = Server::start(&kind, server::Settings::new().admin_port(operators));
     let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], Settings::new().observers(1).admin_port());
-    let mut everybody = vec![MonitoredServer { role: "standalone", clients: alone.address(), admin: operators }];
+    let mut servers = vec![MonitoredServer { role: "standalone", clients: alone.address(), admin: operators }];
     for (mode, role) in [(Mode::Leader, "leader"), (Mode::Follower, "follower"), (Mode::Observer, "observer")] {
         let member = |ensemble: &Ensemble| (0..ensemble.size()).find(|index| ensemble.mode(*index) == Some(mode));
         let index = ensemble.wait_for(role, member);
-        everybody.push(MonitoredServer {
-            role,
-            clients: ensemble.address(index),
-            admin: ensemble.admin_address(index),
-        });
+        servers.push(MonitoredServer { role, clients: ensemble.address(index), admin: ensemble.admin_address(index) });
     }
     // Some tools read the servers' per-client statistics.
-    let mut sessions: Vec<Session> = everybody.iter().map(|asked| Session::open(asked.clients)).collect();
+    let mut sessions: Vec<Session> = servers.iter().map(|asked| Session::open(asked.clients)).collect();
     // The metrics of a namespace exist only after a read or a write in it.
     for (index, session) in sessions.iter_mut().enumerate() {
         let path = session.create(&format!("/app{index}"), b"", 0).expect("it is new");
         session.exists(&path, false).expect("it was just created");
     }
     let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.problems(asked));
-    let complaints: Vec<String> = everybody.iter().flat_map(complaints_at).collect();
+    let complaints: Vec<String> = servers.iter().flat_map(complaints_at).collect();
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 
-    let mut metrics = fields("/metrics", &everybody[1].answer("/metrics"));
+    let mut metrics = fields("/metrics", &servers[1].answer("/metrics"));
     metrics.retain(|name, _| is_lacking(name));
     assert!(metrics.is_empty(), "no longer lacking, so take them out of reads.toml: {metrics:?}");
 }
