@@ -9,6 +9,7 @@
 //! 4. `watching.rs` notifies watchers, and [`reply`] encodes the response.
 //!
 //! A read goes from `dispatch.rs` to [`read`], and waits in the connection's [`queue`] if an earlier request is unanswered.
+//! `order.rs` keeps later writes from overtaking it.
 //! The folders [`auth`], [`limits`], [`inspect`], [`resume`] and [`four_letter`] hold what is not on either path.
 //!
 //! Invariant: a reply is built when its request reaches the head of its connection's queue, from the tree at that time.
@@ -23,6 +24,7 @@ pub mod four_letter;
 mod from_replica;
 pub mod inspect;
 pub mod limits;
+mod order;
 pub mod queue;
 pub mod read;
 pub mod reply;
@@ -330,7 +332,8 @@ impl Frontend {
         let has_outstanding = conn.queue.backlog().requests > 0;
         let (weight, received) = (conn.weight, conn.received_bytes);
         let has_backlog = conn.queue.len() >= QUEUE_MAX || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES;
-        let cause = if has_backlog || conn.awaits_control() {
+        let has_long_read = conn.queue.backlog().long_reads > 0;
+        let cause = if has_backlog || conn.awaits_control() || (has_long_read && self.is_write_next(inbox)) {
             PauseCause::OwnBacklog
         } else if self.is_suspended && phase == Phase::Serving {
             PauseCause::Election

@@ -233,7 +233,7 @@ pub enum ToServe {
         /// The error code.
         code: Code,
     },
-    /// Drop the request without a reply, because its session is closing or gone.
+    /// The request is not executed, because its session is closing or gone. Close the connection after the earlier replies.
     Dropped {
         /// The connection.
         conn: ConnId,

@@ -67,10 +67,7 @@ impl Frontend {
         match op {
             Some(OpCode::Auth) => self.auth(question, body_of(frame), now),
             Some(OpCode::Sasl) => self.sasl(question, body_of(frame)),
-            _ if self.lacks_enforced_auth(id) => {
-                self.answer_last(question, 0, Code::SessionClosedRequireSaslAuth, now);
-                Some(ReaderAction::Finish)
-            }
+            _ if self.lacks_enforced_auth(id) => self.refuse_last(question, Code::SessionClosedRequireSaslAuth, now),
             op => {
                 if self.sampler.is_due() {
                     self.sample_request(id, op, frame);
@@ -126,7 +123,7 @@ impl Frontend {
             }
             Err(op) => {
                 tracing::debug!(peer = ?self.peer(question.conn), op, "unknown operation");
-                self.unimplemented(question, now)
+                self.refuse_last(question, Code::Unimplemented, now)
             }
         }
     }
@@ -267,15 +264,17 @@ impl Frontend {
             self.answer_read(question, body_of(frame), &identities, now);
         } else {
             let body = self.request_copier.body(frame, HEADER_LEN);
-            self.enqueue(question, Wait::Turn { body, identities });
+            let is_long = self.is_long_read(question.op, &body);
+            self.enqueue(question, Wait::Turn { body, identities, is_long });
         }
         None
     }
 
-    fn unimplemented(&mut self, question: RequestContext, now: Now) -> Option<ReaderAction> {
+    /// Rejects a request in its turn, and ends the connection after that.
+    fn refuse_last(&mut self, question: RequestContext, code: Code, now: Now) -> Option<ReaderAction> {
         let conn = self.conn(question.conn)?;
         conn.phase = Phase::Closing;
-        self.enqueue(question, Wait::Refused(Code::Unimplemented));
+        self.enqueue(question, Wait::Refused(code));
         self.run_queue(question.conn, now);
         Some(ReaderAction::Wait)
     }
@@ -286,28 +285,26 @@ impl Frontend {
             let Some(conn) = self.conn(id) else { return };
             match conn.queue.front().map(|entry| &entry.wait) {
                 None | Some(Wait::Commit { .. } | Wait::Sync { .. } | Wait::Listing(_) | Wait::MultiRead(_)) => return,
-                Some(Wait::Turn { .. } | Wait::Refused(_) | Wait::Done { .. }) => {}
+                Some(Wait::Dropped) if conn.link.is_closed() => return,
+                Some(Wait::Dropped) => return self.finish(id),
+                Some(Wait::Turn { .. } | Wait::Refused(_) | Wait::Done(_)) => {}
             }
             let Some((question, wait)) = self.dequeue(id) else { return };
             work::charge(1);
             match wait {
-                Wait::Turn { body, identities } => self.answer_read(question, &body, &identities, now),
+                Wait::Turn { body, identities, .. } => self.answer_read(question, &body, &identities, now),
                 Wait::Refused(Code::Unimplemented) if question.op.is_none() => {
                     self.answer_last(question, -1, Code::Unimplemented, now);
                 }
-                Wait::Done { code, record } => {
-                    self.answer_write(question, code, |writer| writer.raw(&record), now);
-                    if question.op == Some(OpCode::CloseSession) {
-                        self.finish(id);
-                    }
-                }
+                Wait::Refused(code @ Code::SessionClosedRequireSaslAuth) => self.answer_last(question, 0, code, now),
+                Wait::Done(record) => self.answer_write(question, Code::Ok.to_i32(), |writer| writer.raw(&record), now),
                 Wait::Refused(code) => {
                     self.refuse_in_turn(question, code, now);
                     if question.op == Some(OpCode::CloseSession) {
                         self.finish(id);
                     }
                 }
-                Wait::Commit { .. } | Wait::Sync { .. } | Wait::Listing(_) | Wait::MultiRead(_) => {
+                Wait::Commit { .. } | Wait::Sync { .. } | Wait::Listing(_) | Wait::MultiRead(_) | Wait::Dropped => {
                     unreachable!("excluded by the match above")
                 }
             }
@@ -316,13 +313,8 @@ impl Frontend {
 
     /// Takes the first request off a connection's queue.
     pub(super) fn dequeue(&mut self, id: ConnId) -> Option<(RequestContext, Wait)> {
-        self.remove(id, 0)
-    }
-
-    /// Removes the request at index `at` from a connection's queue.
-    pub(super) fn remove(&mut self, id: ConnId, at: usize) -> Option<(RequestContext, Wait)> {
         let conn = self.conn(id)?;
-        let entry = conn.queue.remove(at)?;
+        let entry = conn.queue.pop_front()?;
         conn.resume.notify();
         Some((RequestContext { conn: id, xid: entry.xid, op: entry.op, received: entry.received }, entry.wait))
     }

@@ -93,7 +93,7 @@ impl Frontend {
             ToServe::Kicked(conn) => self.kick(conn),
             ToServe::Expiring(conn) => {
                 // Ignore further requests. The connection is closed when the transaction is applied.
-                if let Some(conn) = self.conn(conn) {
+                if let Some(conn) = self.conn(conn).filter(|conn| conn.phase != Phase::Finished) {
                     conn.phase = Phase::Closing;
                 }
             }
@@ -107,6 +107,9 @@ impl Frontend {
                     self.results.on_caught_up();
                 }
                 self.set_mode(mode);
+                if mode == Mode::Idle {
+                    self.publish_digest_difference();
+                }
             }
             ToServe::Suspend => self.suspend(),
             ToServe::Replace(tree) => {
@@ -156,33 +159,22 @@ impl Frontend {
         self.run_queue(id, now);
     }
 
-    /// Drops a request without a reply, because its session was already closing when it arrived.
+    /// Handles a request that is not executed, because its session is closing or has moved.
     fn dropped(&mut self, id: ConnId, ticket: u32, now: Now) {
         self.audit(id, ticket, None);
-        let Some(at) = self.waiting_at(id, ticket) else { return };
-        self.remove(id, at);
-        self.run_queue(id, now);
-    }
-
-    /// Answers the syncs at the head of a connection's queue, because a later write of that connection is about to be
-    /// applied. The reads between them must not see that write.
-    ///
-    /// This happens when a leader fails before it answers a sync. The write was ordered after the sync arrived, so the
-    /// tree already has everything that the sync must see.
-    pub(super) fn complete_overtaken_syncs(&mut self, id: ConnId, now: Now) {
-        while let Some(&Wait::Sync { ticket, .. }) = self.conn(id).and_then(|conn| Some(&conn.queue.front()?.wait)) {
-            self.synced(id, ticket, now);
+        if let Some(at) = self.waiting_at(id, ticket) {
+            self.leave_unanswered(id, at, now);
         }
     }
 
     /// Turns a completed sync into a read, which is answered in request order.
-    fn synced(&mut self, id: ConnId, ticket: u32, now: Now) {
+    pub(super) fn synced(&mut self, id: ConnId, ticket: u32, now: Now) {
         let Some(at) = self.waiting_at(id, ticket) else { return };
         let Some(conn) = self.conn(id) else { return };
         let identities = Arc::clone(&conn.identities);
         if let Wait::Sync { body, .. } = &conn.queue[at].wait {
             let body = body.clone();
-            conn.queue.set_wait(at, Wait::Turn { body, identities });
+            conn.queue.set_wait(at, Wait::Turn { body, identities, is_long: false });
         }
         self.run_queue(id, now);
     }

@@ -55,20 +55,25 @@ pub enum Wait {
         body: Bytes,
         /// The client's identities when the request was received.
         identities: Arc<[Identity]>,
+        /// Whether the reply is expected to take several turns.
+        is_long: bool,
     },
     /// A rejected request, which waits only to reach the head of the queue.
     Refused(Code),
-    /// A committed write and its reply, which wait only to reach the head of the queue.
-    Done {
-        /// The error code for the reply header.
-        code: i32,
-        /// The record that follows the header if the code is 0.
-        record: Bytes,
-    },
+    /// A control request and the record of its reply, which wait only to reach the head of the queue.
+    Done(Bytes),
+    /// A request that gets no reply. It stays in the queue, so that no later request is answered.
+    Dropped,
     /// A long list that is being written slice by slice.
     Listing(Box<PendingListing>),
     /// Many reads that are being answered slice by slice.
     MultiRead(Box<PendingMultiRead>),
+}
+
+impl Wait {
+    fn is_long_read(&self) -> bool {
+        matches!(self, Wait::Turn { is_long: true, .. } | Wait::Listing(_) | Wait::MultiRead(_))
+    }
 }
 
 /// Totals over queued requests.
@@ -78,6 +83,8 @@ pub struct Backlog {
     pub requests: usize,
     /// Requests that write.
     pub writes: usize,
+    /// Reads whose replies take several turns, or are expected to.
+    pub long_reads: usize,
     /// Queues that are not empty.
     pub queues: usize,
     /// The memory that the requests use, in bytes.
@@ -91,6 +98,7 @@ impl Backlog {
         Backlog {
             requests: usize::from(entry.xid > 0),
             writes: usize::from(entry.xid > 0 && entry.op.is_some_and(|op| op.is_write())),
+            long_reads: usize::from(entry.wait.is_long_read()),
             queues: 0,
             held_bytes: entry.held_bytes as usize,
             large_bytes: entry.large_bytes as usize,
@@ -102,6 +110,7 @@ impl AddAssign for Backlog {
     fn add_assign(&mut self, other: Backlog) {
         self.requests += other.requests;
         self.writes += other.writes;
+        self.long_reads += other.long_reads;
         self.queues += other.queues;
         self.held_bytes += other.held_bytes;
         self.large_bytes += other.large_bytes;
@@ -112,6 +121,7 @@ impl SubAssign for Backlog {
     fn sub_assign(&mut self, other: Backlog) {
         self.requests -= other.requests;
         self.writes -= other.writes;
+        self.long_reads -= other.long_reads;
         self.queues -= other.queues;
         self.held_bytes -= other.held_bytes;
         self.large_bytes -= other.large_bytes;
@@ -148,15 +158,16 @@ impl Queue {
         self.entries.push_front(entry);
     }
 
-    /// Removes the request at index `at`.
-    pub fn remove(&mut self, at: usize) -> Option<Entry> {
-        let entry = if at == 0 { self.entries.pop_front() } else { self.entries.remove(at) }?;
+    /// Removes the first request. No other can be removed, so replies can be neither skipped nor reordered.
+    pub fn pop_front(&mut self) -> Option<Entry> {
+        let entry = self.entries.pop_front()?;
         self.sub(self.with_queue(Backlog::of(&entry)));
         Some(entry)
     }
 
-    /// Changes what the request at index `at` waits for. The index must be valid.
+    /// Changes what the request at index `at` waits for. The index must be valid, and not that of a long read.
     pub fn set_wait(&mut self, at: usize, wait: Wait) {
+        assert!(!wait.is_long_read() && !self.entries[at].wait.is_long_read(), "the totals would change");
         self.entries[at].wait = wait;
     }
 
@@ -217,10 +228,12 @@ mod tests {
         one.push_front(entry(-4, 0, 0));
         other.push_back(entry(1, 10, 0));
         assert_eq!(one.iter().map(|entry| entry.xid).collect::<Vec<_>>(), [-4, 1, 2]);
-        assert_eq!(sum.get(), Backlog { requests: 3, writes: 0, queues: 2, held_bytes: 1_110, large_bytes: 900 });
-        assert_eq!(one.remove(2).map(|entry| entry.xid), Some(2));
-        assert!(one.remove(2).is_none());
-        assert_eq!((one.backlog().held_bytes, sum.get().held_bytes), (100, 110));
+        assert_eq!(
+            sum.get(),
+            Backlog { requests: 3, queues: 2, held_bytes: 1_110, large_bytes: 900, ..Backlog::default() }
+        );
+        assert_eq!([one.pop_front(), one.pop_front()].map(|entry| entry.unwrap().xid), [-4, 1]);
+        assert_eq!((one.backlog().held_bytes, sum.get().held_bytes), (1_000, 1_010));
         drop(one);
         assert_eq!(sum.get(), other.backlog());
     }

@@ -1,5 +1,6 @@
 //! Tests of a frontend in isolation, with fake client connections and a scripted replica.
 
+mod order;
 mod resume;
 
 use std::cell::{Cell, RefMut};

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 
 use ids::{SessionId, Xid};
 use net::buffer::Frame;
-use proto::jute::Writer;
 use proto::opcode::OpCode;
 use tree::apply::OpResult;
 use tree::txn::TxnOp;
@@ -61,7 +60,7 @@ impl Frontend {
         let txn = &committed.txn;
         let asked = committed.asked.filter(|asked| asked.origin.core == self.core);
         if let Some(asked) = asked {
-            self.complete_overtaken_syncs(asked.origin.conn, now);
+            self.answer_before_write(asked.origin.conn, now);
         }
         work::charge(committed.work_units());
         let mut effects = std::mem::take(&mut self.effects);
@@ -107,14 +106,17 @@ impl Frontend {
     }
 
     /// Lets the replica know by how much this frontend's digest differs from the leader's.
+    ///
+    /// A member that has closed its client connections reports no difference. It may be replacing its trees, and could
+    /// serve again before this frontend has the new one.
     pub(super) fn publish_digest_difference(&mut self) {
-        let difference = self.tree.borrow().digest_check().difference;
+        let has_clients = self.mode != Mode::Idle || self.is_suspended;
+        let difference = if has_clients { self.tree.borrow().digest_check().difference } else { 0 };
         let change = difference.wrapping_sub(std::mem::replace(&mut self.digest_difference, difference));
         self.shared.digest_difference.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// Answers a write and the requests that waited for it. If an earlier listing is incomplete, stores the reply
-    /// instead.
+    /// Answers a write and the requests that waited for it.
     fn complete(&mut self, asked: ReplyTo, committed: &Committed, result: &OpResult<'_>, now: Now) {
         // If the connection has closed meanwhile, there is no reply, but the write still takes effect.
         let id = asked.origin.conn;
@@ -128,12 +130,8 @@ impl Frontend {
         );
         let (op, received) = (conn.queue[at].op, conn.queue[at].received);
         self.log_if_slow_write(op, committed, received, now);
-        let Some(conn) = self.conn(id) else { return };
         if at > 0 {
-            let mut record = Vec::new();
-            encode_result(result, &mut Writer::new(&mut record));
-            conn.queue.set_wait(at, Wait::Done { code: result.header_code(), record: record.into() });
-            return;
+            return self.leave_unanswered(id, at, now);
         }
         let Some((question, _)) = self.dequeue(id) else { return };
         if question.op == Some(OpCode::CreateSession) {

@@ -4,7 +4,7 @@
 //! learner forwards the sync, and answers it once it has announced the commits that preceded the leader's reply.
 //!
 //! Invariant: within a term, a sync is answered before any transaction that was proposed after it reached the leader is
-//! announced. After an election, the frontend answers a sync that a write has overtaken (`complete_overtaken_syncs`).
+//! announced. After an election, the frontend answers a sync that a write has overtaken (`serve/order.rs`).
 
 use std::collections::VecDeque;
 

@@ -72,7 +72,7 @@ impl Frontend {
         let id = call.asked.origin.conn;
         let Some(conn) = self.conn(id).filter(|conn| conn.awaits_control()) else { return };
         let at = conn.queue.len() - 1;
-        conn.queue.set_wait(at, Wait::Done { code: Code::Ok.to_i32(), record: encode(reply).into() });
+        conn.queue.set_wait(at, Wait::Done(encode(reply).into()));
         self.run_queue(id, now);
     }
 

@@ -119,9 +119,7 @@ impl Frontend {
         if !is_held_up && self.paused.by_cause[PauseCause::Log as usize].is_empty() {
             return false;
         }
-        let next = inbox.upcoming(self.settings.frame_len_max_bytes).next();
-        let op = next.and_then(|frame| frame.get(4..8)?.try_into().ok()).map(i32::from_be_bytes);
-        match op.and_then(OpCode::from_wire) {
+        match self.next_op(inbox) {
             Some(op) if op.is_write() => {
                 turn.may_write |= !self.has_to_queue(PauseCause::Log, *turn);
                 let is_called = std::mem::take(&mut turn.is_called);

@@ -178,13 +178,16 @@ impl Frontend {
 
     /// Implements `enableEagerACLCheck`: checks a write against this frontend's applied tree before it enters the pipeline.
     /// Returns the error code if it is rejected.
+    ///
+    /// A write is not checked while earlier requests of its connection are unanswered. They may change the result, and
+    /// their replies must be sent first.
     pub(crate) fn eager_refusal(&mut self, question: RequestContext, op: OpCode, body: &[u8]) -> Option<Code> {
         let is_checked =
             matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
         if !self.settings.auth.eager_acl_check || !is_checked {
             return None;
         }
-        let conn = self.conn(question.conn)?;
+        let conn = self.conn(question.conn).filter(|conn| conn.queue.is_empty())?;
         let identities = std::sync::Arc::clone(&conn.identities);
         let decoded = proto::record::Request::decode(op, body)?.ok()?;
         let request = codec::request::to_tree(&decoded)?;

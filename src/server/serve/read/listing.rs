@@ -15,6 +15,7 @@ use proto::opcode::OpCode;
 use proto::record::{GetChildrenRequest, ReplyHeader};
 use tree::acl::Identity;
 use tree::code::Code;
+use tree::node_ref::NodeRef;
 use tree::watch::Watch;
 
 use super::chunked_reply::{ChunkedReply, Sink as _};
@@ -35,6 +36,11 @@ const SLICE_NAMES: usize = 512;
 /// The units of work for one slice of a long reply.
 const STEP_UNITS: u64 = 128;
 
+/// Returns whether a node's children are listed in slices.
+pub(in crate::serve) fn is_long(node: &NodeRef<'_>) -> bool {
+    node.child_count() >= CHILDREN_MIN
+}
+
 impl Frontend {
     /// Starts a listing if the node has enough children. Returns false if the request should be answered immediately
     /// instead.
@@ -48,7 +54,7 @@ impl Frontend {
         let Ok(request) = decoded::<GetChildrenRequest<'_>>(body) else { return false };
         let mut tree = self.tree.borrow_mut();
         let stat = match tree.readable(&request.path, who, &self.settings.schemes) {
-            Ok(node) if node.child_count() >= CHILDREN_MIN => codec::reply::stat(&node.stat()),
+            Ok(node) if is_long(&node) => codec::reply::stat(&node.stat()),
             _ => return false,
         };
         let Some((id, count)) = tree.listing_begin(&request.path) else { return false };
@@ -86,6 +92,19 @@ impl Frontend {
         }
         self.long_answer_next = at;
         !self.long_answers.is_empty()
+    }
+
+    /// Writes the rest of a connection's long reply without a pause.
+    pub(in crate::serve) fn complete_long_answer(&mut self, id: ConnId, now: Now) {
+        let refusal = loop {
+            work::charge(STEP_UNITS);
+            match self.step_long_answer(id) {
+                Ok(true) => {}
+                last => break last.err(),
+            }
+        };
+        self.long_answers.retain(|other| *other != id);
+        self.end_long_answer(id, refusal, now);
     }
 
     /// Writes one slice. Returns false if the reply is complete or its connection is closed.

@@ -45,6 +45,25 @@ const SLICE_BYTES: usize = 256 * 1024;
 /// Maximum number of attempts. An attempt fails if a node that it read has changed.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// The assumed size of a child's name in a reply, in bytes.
+const NAME_BYTES: usize = 32;
+
+/// Estimates whether the reply to the multiRead in `body` needs more than one slice.
+pub(in crate::serve) fn is_long(tree: &Tree, body: &[u8]) -> bool {
+    let (mut reader, mut reply_bytes) = (Reader::new(body), 0);
+    for _ in 0..SLICE_READS {
+        let Ok(Some(op)) = MultiReadOp::next(&mut reader) else { return false };
+        if reply_bytes >= SLICE_BYTES {
+            break;
+        }
+        reply_bytes += tree.get(path(&op)).map_or(0, |node| match op {
+            MultiReadOp::GetData(_) => node.data().map_or(0, |data| data.as_slice().len()),
+            MultiReadOp::GetChildren(_) => node.child_count() * NAME_BYTES,
+        });
+    }
+    true
+}
+
 /// A tree as seen by a client with certain identities.
 struct TreeView<'t> {
     tree: &'t Tree,
