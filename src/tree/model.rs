@@ -384,6 +384,7 @@ impl SnapshotCopy {
                 loader.node(path, data, acl_key, stat).unwrap();
             }
         });
+        assert!(!progress.is_corrupt);
         progress.done
     }
 

@@ -8,6 +8,9 @@
 //! queues its old image, ancestors first, and the next steps drain the queue. Nodes created during the snapshot are
 //! marked as already emitted.
 //!
+//! The emitted nodes are hashed again, because the tree's digest is built from cached checksums and does not notice a
+//! value that has changed in memory.
+//!
 //! The queue holds each node at most once, and shares large data instead of copying it.
 
 use alloc::boxed::Box;
@@ -20,6 +23,7 @@ use bytes::Bytes;
 use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
+use crate::digest;
 use crate::idset::IdSet;
 use crate::path_cursor::PathCursor;
 use crate::stat::StatPersisted;
@@ -61,6 +65,16 @@ pub enum SnapshotItem<'a> {
 }
 
 impl SnapshotItem<'_> {
+    /// Computes the item's share of the tree's digest.
+    fn digest(&self) -> u64 {
+        match self {
+            SnapshotItem::Node { path, data, stat, .. } if !digest::is_excluded(path) => {
+                digest::node(digest::content_crc(path, data.as_ref().map(Data::as_slice)), stat)
+            }
+            _ => 0,
+        }
+    }
+
     /// Returns the total length of the fields whose size clients control.
     fn payload_bytes(&self) -> usize {
         match self {
@@ -76,6 +90,9 @@ impl SnapshotItem<'_> {
 pub struct SnapshotProgress {
     /// Everything has been emitted.
     pub done: bool,
+    /// Set with `done` if the emitted nodes do not have the tree's digest. The tree has been corrupted in memory, and the
+    /// snapshot must not be used.
+    pub is_corrupt: bool,
     /// The number of slab slots visited, which roughly tracks the share of nodes emitted.
     pub visited: u32,
     /// The total number of slots to visit.
@@ -106,6 +123,8 @@ pub(crate) struct SnapshotRun {
     /// Nodes that are emitted, queued or excluded.
     settled: IdSet,
     queue: VecDeque<NodeImage>,
+    /// The tree's digest at the start, minus that of the nodes emitted so far.
+    digest_left: u64,
 }
 
 /// A node as it was when the snapshot began.
@@ -204,6 +223,7 @@ impl Tree {
             bound: self.slab.id_bound(),
             settled: IdSet::default(),
             queue: VecDeque::new(),
+            digest_left: head.digest,
         }));
         head
     }
@@ -216,13 +236,16 @@ impl Tree {
         let mut run = self.snapshot.take().expect("a snapshot is in progress");
         // The cursor is valid only for this step, because the tree may change before the next.
         let mut place = PathCursor::default();
-        let mut emitted_bytes = 0;
+        let (mut emitted_bytes, mut digest_left) = (0, run.digest_left);
         for _ in 0..budget {
             if emitted_bytes >= STEP_MAX_BYTES {
                 break;
             }
             let mut out = |item: SnapshotItem<'_>| {
                 emitted_bytes += item.payload_bytes();
+                if self.options.digest {
+                    digest_left = digest_left.wrapping_sub(item.digest());
+                }
                 out(item);
             };
             if let Some((id, timeout_ms)) = run.sessions.pop() {
@@ -240,7 +263,10 @@ impl Tree {
                 break;
             }
         }
-        let progress = SnapshotProgress { done: run.is_done(), visited: run.cursor, total: run.bound };
+        run.digest_left = digest_left;
+        let done = run.is_done();
+        let progress =
+            SnapshotProgress { done, is_corrupt: done && digest_left != 0, visited: run.cursor, total: run.bound };
         if progress.done {
             self.acls.release_hold();
         } else {
@@ -291,6 +317,23 @@ mod tests {
 
     use super::*;
     use crate::fixture::{Server, create, delete, set};
+
+    #[test]
+    fn a_value_that_has_changed_in_memory_is_detected() {
+        for is_flipped in [false, true] {
+            let mut server = Server::new();
+            server.ok(&create("/a"));
+            server.ok(&set("/a", "right", -1));
+            if is_flipped {
+                let id = server.tree.find("/a").unwrap();
+                server.tree.slab[id].set_data(Some(b"wrong"), None);
+            }
+            server.tree.begin_snapshot();
+            server.ok(&set("/a", "later", -1));
+            let progress = server.tree.snapshot_step(128, |_| ());
+            assert_eq!((progress.done, progress.is_corrupt), (true, is_flipped));
+        }
+    }
 
     /// Regression: steps were limited only by node count. With large values one step copied 128 MB, and the leader sent
     /// no heartbeats during that time.

@@ -339,6 +339,11 @@ impl Learner {
     fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
         self.stage = LearnerStage::Promised;
         let (last, current_epoch) = match history.last() {
+            // An intact member's promise may be needed for the quorum. Overstating its history is safe, and the start of a
+            // later epoch can be neither truncated nor continued.
+            _ if self.wants_all && !self.abstains && self.leader_is_ringkeeper && current_epoch.is_some() => {
+                (Zxid::new(Epoch::new(self.epoch.to_u32().saturating_add(1)), 0), current_epoch)
+            }
             _ if self.wants_all => (Zxid::ZERO, None),
             // Sending 0 here would request a snapshot.
             Zxid::ZERO if self.abstains => (Zxid::from_wire(ABSTAINING), current_epoch),
@@ -400,8 +405,8 @@ impl Learner {
             // (ZOOKEEPER-3701).
             kept => {
                 history.truncate(kept.unwrap_or(history.last()));
-                self.wants_all = true;
                 self.abort(CloseReason::SyncFailed, "the log could not be truncated to match the leader's", out);
+                self.failure.as_mut().expect("just set").wants_all = true;
             }
         }
     }
@@ -559,8 +564,7 @@ impl Learner {
     }
 
     fn fail(&mut self, reason: &'static str) {
-        let wants_all = self.wants_all;
-        self.failure.get_or_insert(LearnerExit { reason, is_suspect: false, wants_all, successor: None });
+        self.failure.get_or_insert(LearnerExit { reason, is_suspect: false, wants_all: false, successor: None });
     }
 }
 

@@ -295,6 +295,11 @@ pub enum ZabEvent {
     WaitsToHeal,
     /// This member has replaced its damaged state with the leader's.
     Healed,
+    /// This member waits before it connects to its leader, because it has repeatedly fetched that leader's state in vain.
+    DelaysFetch {
+        /// How long it waits.
+        pause_ms: i64,
+    },
     /// This empty member's grace period has ended without an answer from a voter. It may now form a new ensemble.
     StartsWithout {
         /// The first such voter.

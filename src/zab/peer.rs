@@ -10,6 +10,7 @@
 
 mod damage;
 mod early_learners;
+mod fetch_backoff;
 mod founding;
 mod newcomer;
 mod observer_delay;
@@ -96,9 +97,11 @@ pub struct Peer {
     is_truncating: bool,
     is_loading: bool,
     is_reloading: bool,
-    /// The in-memory state comes from a snapshot that was not adopted.
+    /// The in-memory state is corrupt, or comes from a snapshot that was not adopted.
     must_reload: bool,
+    /// The last term could not truncate the log. This applies to the next term only.
     wants_snapshot: bool,
+    fetch_backoff: fetch_backoff::FetchBackoff,
     is_damaged: bool,
     /// The latest epoch that a voter is known to have promised.
     promised_elsewhere: Epoch,
@@ -139,6 +142,7 @@ impl Peer {
             is_reloading: false,
             must_reload: false,
             wants_snapshot: false,
+            fetch_backoff: fetch_backoff::FetchBackoff::default(),
             is_damaged: false,
             promised_elsewhere: Epoch::default(),
             successor: None,
@@ -431,7 +435,12 @@ impl Peer {
         self.note_saves(out);
         self.sync_electorate(now, out);
         let (mut suspect, mut successor) = (None, None);
+        let reason = "this member must reload its state from disk";
         let ended = match &mut self.mode {
+            PeerMode::Leading(_) if self.must_reload => Some(ZabEvent::Resigns { reason }),
+            PeerMode::Learning(learner) if self.must_reload => {
+                Some(ZabEvent::LeftLeader { leader: learner.leader(), reason })
+            }
             PeerMode::Leading(leader) => {
                 successor = leader.successor(&self.history, now, out);
                 let handed = successor.map(|successor| ZabEvent::HandsOver { successor });
@@ -443,8 +452,9 @@ impl Peer {
                     self.wants_snapshot = failure.wants_all;
                     suspect = failure.is_suspect.then(|| learner.leader());
                     successor = failure.successor.filter(|successor| learner.electorate().is_voter(*successor));
-                } else if learner.is_serving() {
-                    self.wants_snapshot = false;
+                    if learner.is_adopting() {
+                        self.fetch_backoff.on_failure(learner.leader(), now);
+                    }
                 }
                 failure.map(|failure| ZabEvent::LeftLeader { leader: learner.leader(), reason: failure.reason })
             }

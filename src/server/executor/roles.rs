@@ -94,7 +94,7 @@ impl ExecutorState {
         self.roles = Some(Rc::clone(&roles));
         if orders {
             let (desk, reloads) = (self.common.copies.snapshots.clone(), self.common.reloads.clone());
-            Housekeeping::start(&roles, settings, cost.records, desk, reloads);
+            Housekeeping::start(&roles, settings, cost.records, desk, reloads, self.common.stop.clone());
             runtime::spawn(barrier::serve(Rc::clone(&roles), self.common.copies.barriers.clone())).detach();
         }
         if let Some((number, hand_over, take_over)) = sockets {

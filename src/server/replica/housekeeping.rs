@@ -21,7 +21,7 @@ use zab::config::EnsembleConfig;
 
 use super::log_port::LogPort;
 use super::member::Member;
-use super::snapshots::{self, SnapshotControl};
+use super::snapshots::{self, SnapshotControl, WriteError};
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
 use crate::log::recovery::data_paths::DataPaths;
@@ -29,6 +29,7 @@ use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::member_list;
 use crate::metrics::Summary;
 use crate::process::reload::Reloads;
+use crate::process::signals::{Stop, StopReason};
 use crate::serve::settings::ServeSettings;
 use crate::task::clock::{self, Now};
 use crate::task::request_channel::RequestChannel;
@@ -67,6 +68,7 @@ pub struct Housekeeping {
     has_written: Cell<bool>,
     /// Holds the scrubber's requests and findings.
     shared: Arc<Shared>,
+    stop: Stop,
 }
 
 impl Housekeeping {
@@ -77,6 +79,7 @@ impl Housekeeping {
         recovered_records: u64,
         desk: RequestChannel<(), Option<PathBuf>>,
         reloads: Reloads,
+        stop: Stop,
     ) {
         let replica = roles.replica();
         let this = Rc::new(Housekeeping {
@@ -90,6 +93,7 @@ impl Housekeeping {
             wanted: RefCell::default(),
             has_written: Cell::new(false),
             shared: Arc::clone(&replica.shared),
+            stop,
         });
         drop(replica);
         runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
@@ -257,6 +261,10 @@ impl Housekeeping {
                 tracing::info!("abandoned a snapshot because the tree is about to be replaced");
                 return true;
             }
+            Err(WriteError::CorruptTree) => {
+                self.discard_corrupt_tree();
+                return false;
+            }
             Err(error) => {
                 tracing::error!(
                     "cannot write a snapshot: {}; the log still has all transactions, retrying in \
@@ -275,6 +283,18 @@ impl Housekeeping {
         // The requester may have timed out.
         wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
         true
+    }
+
+    /// Makes a member reload its tree from disk, and stops a standalone server, which reloads it at its next start.
+    fn discard_corrupt_tree(&self) {
+        let mut replica = self.roles.replica();
+        if replica.member().is_some() {
+            return replica.reload_corrupt_tree();
+        }
+        self.stop.set(StopReason::Fatal(format!(
+            "{}. The data on disk is not affected. Start the server again, and test this host's memory",
+            WriteError::CorruptTree
+        )));
     }
 
     /// Removes old snapshots and the log segments that only they need.

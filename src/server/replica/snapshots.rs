@@ -46,6 +46,17 @@ pub fn len_estimate(tree: &Tree) -> u64 {
     tree.approximate_data_size() + tree.node_count() as u64 * NODE_LEN
 }
 
+/// Why a snapshot was not written.
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    /// The file could not be written.
+    #[error(transparent)]
+    File(#[from] SnapshotError),
+    /// The znodes do not have the tree's digest.
+    #[error("a znode has been corrupted in memory")]
+    CorruptTree,
+}
+
 /// Coordinates snapshot writing and purging with other users of the tree and its files.
 ///
 /// Code that is about to replace the tree or its files suspends snapshots, and waits until the current work has
@@ -202,13 +213,13 @@ impl SnapshotBody<'_> {
 /// if it was abandoned.
 ///
 /// # Errors
-/// The file could not be written. The tree's snapshot is cancelled.
+/// See [`WriteError`]. The tree's snapshot is cancelled.
 pub async fn write<D: Disk>(
     disk: D,
     tree: &Rc<RefCell<Tree>>,
     dir: &Path,
     work: &SnapshotGuard<'_>,
-) -> Result<Option<SnapshotHead>, SnapshotError> {
+) -> Result<Option<SnapshotHead>, WriteError> {
     let head = tree.borrow_mut().begin_snapshot();
     let written = write_body(disk, tree, dir, &head, work).await;
     if !matches!(written, Ok(true)) {
@@ -223,7 +234,7 @@ async fn write_body<D: Disk>(
     dir: &Path,
     head: &SnapshotHead,
     work: &SnapshotGuard<'_>,
-) -> Result<bool, SnapshotError> {
+) -> Result<bool, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let mut encoder = Encoder::new(head.sessions);
     let mut unrested = 0;
@@ -233,6 +244,10 @@ async fn write_body<D: Disk>(
             return Ok(false);
         }
         let progress = tree.borrow_mut().snapshot_step(SLICE_NODES, |item| encode(item, &mut encoder));
+        if progress.is_corrupt {
+            writer.abandon().await;
+            return Err(WriteError::CorruptTree);
+        }
         if progress.done {
             break;
         }

@@ -23,6 +23,15 @@ impl Peer {
         self.election.set_holds(self.holds());
     }
 
+    /// Records that the state in memory is corrupt. The next input ends the term, if there is one, and the state is
+    /// reloaded before the following election.
+    ///
+    /// The member is not damaged: its disk has everything that it has acknowledged, so it keeps its vote.
+    pub fn request_reload(&mut self) {
+        self.must_reload = true;
+        self.successor = None;
+    }
+
     /// Called when this member's state has turned out to be wrong. Ends its term, or withdraws its vote.
     pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
         self.is_damaged = true;
@@ -32,7 +41,9 @@ impl Peer {
         match &self.mode {
             PeerMode::Leading(_) => self.abandon_term(ZabEvent::Resigns { reason }, now, out),
             PeerMode::Learning(learner) => {
-                self.abandon_term(ZabEvent::LeftLeader { leader: learner.leader(), reason }, now, out);
+                let leader = learner.leader();
+                self.fetch_backoff.on_failure(leader, now);
+                self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
             }
             PeerMode::Looking => self.start_election(now, out),
             PeerMode::Settling => {}

@@ -72,16 +72,20 @@ impl Peer {
             // Do not send a hello, which would make that ensemble skip as many epochs as the restore did.
             return out.push(Action::KeepRestoredData { leader });
         }
+        let pause_ms = self.fetch_backoff.remaining_ms(leader, now);
+        if pause_ms > 0 {
+            out.push(Action::Tell(ZabEvent::DelaysFetch { pause_ms }));
+        }
         let parts = LearnerInit {
             me: self.me,
             electorate: self.electorate.clone(),
             leader,
             link: self.new_link(),
-            wants_all: self.wants_snapshot || self.is_damaged,
+            wants_all: core::mem::take(&mut self.wants_snapshot) || self.is_damaged,
             first_counter: self.first_counter,
             is_new: self.is_new(),
             abstains: self.abstains(),
-            rest_ms,
+            rest_ms: rest_ms.max(pause_ms),
         };
         let mut learner = Learner::new(parts, self.limits, now, out);
         if self.election.outcome().is_some_and(|outcome| outcome.is_ringkeeper) {

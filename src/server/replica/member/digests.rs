@@ -6,6 +6,9 @@
 //!
 //! Invariant: a member gives up its tree only if a quorum without it agrees on another. Otherwise all members keep
 //! serving, and the leader logs an error. ZooKeeper members and earlier builds are not polled.
+//!
+//! Digests are built from cached checksums, so a value that changes in memory causes no difference. The next snapshot
+//! finds it, before another member or the disk gets a copy.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -21,6 +24,7 @@ use zab::quorum::QuorumVerifier;
 use super::Member;
 use crate::mailbox::messages::ToLog;
 use crate::replica::Replica;
+use crate::replica::snapshots::WriteError;
 use crate::task::clock::Now;
 
 /// How long a poll collects reports, and the interval at which a learner repeats its report.
@@ -153,8 +157,18 @@ impl Replica {
         }
     }
 
+    /// Stops serving at the next tick, and reloads the tree from disk, because a snapshot has found it corrupt.
+    pub(in super::super) fn reload_corrupt_tree(&mut self) {
+        tracing::error!(
+            "{}: this member stops serving, and reloads its state from disk. Test this host's memory",
+            WriteError::CorruptTree
+        );
+        self.member_mut().peer.request_reload();
+        self.alarm.notify();
+    }
+
     /// Stops serving, and fetches the state from a leader that the other members elect or keep.
-    pub(super) fn replace_diverged_tree(&mut self, now: Now) {
+    pub fn replace_diverged_tree(&mut self, now: Now) {
         tracing::error!(
             "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
         );

@@ -90,6 +90,11 @@ pub(super) fn log_event(news: &ZabEvent) {
              intact one that is furthest ahead; if none is intact, restore a backup or run `ringkeeper repair`"
         ),
         ZabEvent::Healed => tracing::warn!("healed: the leader's state has replaced this member's damaged data"),
+        ZabEvent::DelaysFetch { pause_ms } => tracing::warn!(
+            pause_ms,
+            "fetching the leader's state has failed repeatedly, so this member waits before it tries again. The earlier \
+             errors name the cause; check that the disk has room for a second copy of the data"
+        ),
         ZabEvent::StartsWithout { member } => tracing::warn!(
             member = member.to_u64(),
             "this member has no data, and a voter has not answered: a quorum of empty members may now create a new ensemble \

@@ -86,6 +86,7 @@ impl Replica {
     }
 
     pub(super) fn reload(&mut self) {
+        self.drop_clients();
         self.member_mut().receiving = None;
         self.post_to_log(ToLog::Reload);
     }

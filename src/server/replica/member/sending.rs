@@ -102,6 +102,10 @@ impl Replica {
         let is_done = loop {
             let encoder = &mut sending.encoder;
             let progress = self.tree.borrow_mut().snapshot_step(SLICE_NODES, |item| snapshots::encode(item, encoder));
+            if progress.is_corrupt {
+                // The learner discards the incomplete snapshot when this term ends.
+                return self.reload_corrupt_tree();
+            }
             if progress.done {
                 break true;
             }

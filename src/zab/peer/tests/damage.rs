@@ -11,6 +11,10 @@ fn restart_damaged(world: &mut World, sid: u64) {
     world.nodes.get_mut(&sid).unwrap().peer.start_damaged();
 }
 
+fn snapshots_sent(world: &World, leader: u64) -> usize {
+    world.nodes[&leader].events.iter().filter(|event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. })).count()
+}
+
 /// The damaged member and the one that lags are a quorum, and neither has the write.
 #[test]
 fn a_damaged_member_waits_for_a_quorum_without_it() {
@@ -32,6 +36,48 @@ fn a_damaged_member_waits_for_a_quorum_without_it() {
     world.kill(3);
     world.run(3000);
     assert_eq!(world.leader(), 2, "it votes again");
+}
+
+/// Regression: the request for a snapshot outlived the healing, and with it the member withheld its promises.
+#[test]
+fn a_healed_follower_counts_in_the_next_election() {
+    let mut world = started(3);
+    world.propose(1);
+    world.settle();
+    restart_damaged(&mut world, 1);
+    world.run(3000);
+    assert!(world.nodes[&1].events.contains(&ZabEvent::Healed));
+    world.kill(3);
+    world.run(3000);
+    assert_eq!((world.leader(), snapshots_sent(&world, 2)), (2, 0));
+}
+
+#[test]
+fn a_member_whose_tree_keeps_differing_pauses_between_fetches() {
+    let mut world = started(3);
+    world.propose(1);
+    for _ in 0..300 {
+        if world.nodes[&1].peer.leader().is_some() {
+            world.act(1, Peer::on_damage);
+        }
+        world.run(100);
+    }
+    assert_eq!(snapshots_sent(&world, 3), 5, "after pauses of 0, 1, 2, 4 and 8 s");
+}
+
+/// A leader that gave up its vote here would leave only one intact member.
+#[test]
+fn a_member_that_reloads_its_state_keeps_its_vote() {
+    for reloaded in [2, 3] {
+        let mut world = started(3);
+        let last = world.propose(1);
+        world.settle();
+        world.kill(1);
+        world.act(reloaded, |peer, _, _| peer.request_reload());
+        world.run(3000);
+        assert_eq!((world.leader(), world.nodes[&reloaded].idled), (3, 1));
+        world.all_have(last);
+    }
 }
 
 #[test]

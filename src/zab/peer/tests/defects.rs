@@ -226,6 +226,20 @@ fn a_failed_truncation_falls_back_to_a_snapshot() {
     assert!(world.nodes[&2].events.iter().any(is_snap));
 }
 
+/// Regression: a member that needed a snapshot withheld its promise, although its history was intact.
+#[test]
+fn a_member_that_cannot_truncate_completes_a_bare_quorum() {
+    let mut world = World::deposed_leader();
+    let last = world.propose(1);
+    world.settle();
+    world.kill(1);
+    world.restart(3);
+    world.nodes.get_mut(&3).unwrap().can_truncate = false;
+    world.run(5000);
+    assert_eq!(world.leader(), 2);
+    world.all_have(last);
+}
+
 /// ZOOKEEPER-4409: the disk sync completed after the connection had closed.
 #[test]
 fn no_ack_is_sent_after_the_connection_closes() {
