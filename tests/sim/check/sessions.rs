@@ -68,7 +68,7 @@ impl Sessions {
     /// Records that a client received a reply.
     ///
     /// # Errors
-    /// If the reply is out of order, if its zxid decreased, if a write is ordered before one that was acknowledged
+    /// If the reply is out of order, if its zxid decreased, if an earlier reply reflected this write, if a write is ordered before one that was acknowledged
     /// earlier, or if a sync is stale.
     pub fn replied(&mut self, session: Session, xid: Xid, zxid: Zxid, answer: Answer) -> Result<(), String> {
         let log = self.sessions.entry(session).or_default();
@@ -77,6 +77,9 @@ impl Sessions {
         };
         if zxid < log.last_zxid {
             return Err(format!("going back: session {session:#x} saw {zxid:#x} after {:#x}", log.last_zxid));
+        }
+        if zxid == log.last_zxid && answer == Answer::Written {
+            return Err(format!("session order: session {session:#x} saw its write {zxid:#x} in an earlier reply"));
         }
         log.last_zxid = zxid;
         self.newest_seen = self.newest_seen.max(zxid);

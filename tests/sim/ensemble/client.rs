@@ -37,6 +37,8 @@ const REPLIES_TO_FINISH: usize = 5;
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of requests that are reconfigurations, if membership is dynamic.
 const RECONFIG_PERCENT: usize = 3;
+/// The percentage of reads whose reply takes several turns.
+const LONG_READ_PERCENT: usize = 5;
 /// In a run with proxies: the percentage of abandoned connections whose other side is not notified, of connections that
 /// authenticate, and of connections that start with a sync.
 const UNNOTICED_PERCENT: usize = 30;
@@ -284,6 +286,7 @@ impl Client {
             2 => ClientOp::Set(path, if random.chance(20) { random.below(4) as i32 } else { -1 }),
             3 => ClientOp::SetBoth(path, (path + 1) % self.setup.paths),
             4 => ClientOp::Delete(path),
+            5 if random.chance(LONG_READ_PERCENT) => ClientOp::LongRead(path),
             5 if self.watched.contains(&path) => ClientOp::Read(path, false),
             5 if random.chance(20) => ClientOp::Watch(path),
             5 => ClientOp::Read(path, random.chance(25)),
@@ -299,6 +302,7 @@ impl Client {
         self.next_xid += 1;
         let call = match wish {
             ClientOp::Read(path, false)
+            | ClientOp::LongRead(path)
             | ClientOp::List(path, _)
             | ClientOp::AddWatch(path, _)
             | ClientOp::RemoveWatches(path) => Call::Read { path, watches: false },

@@ -5,8 +5,7 @@
 //!
 //! Invariant: connections are served round-robin. A connection under backpressure leaves its received bytes unread.
 //!
-//! Features that simulated clients never exercise are omitted: replies that span several turns, and surveys of all
-//! connections.
+//! Surveys of all connections are omitted, because simulated clients never request them.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -6,9 +6,9 @@ use std::ops::Range;
 use proto::jute::{Reader, Record, Writer, decode};
 use proto::record::{
     Acl, AddWatchRequest, AuthPacket, Create2Response, CreateRequest, CreateResponse, DeleteRequest, ExistsRequest,
-    ExistsResponse, GetChildrenRequest, GetDataRequest, GetDataResponse, Id, MultiOp, MultiRequest, MultiResponse,
-    MultiResult, ReconfigRequest, RemoveWatchesRequest, Request, RequestHeader, SetDataRequest, SetDataResponse,
-    SyncRequest,
+    ExistsResponse, GetChildrenRequest, GetDataRequest, GetDataResponse, Id, MultiOp, MultiReadOp, MultiReadRequest,
+    MultiRequest, MultiResponse, MultiResult, ReconfigRequest, RemoveWatchesRequest, Request, RequestHeader,
+    SetDataRequest, SetDataResponse, SyncRequest,
 };
 use tree::acl::perms;
 use tree::code::Code;
@@ -26,6 +26,9 @@ const CREDENTIALS: &[u8] = b"alice:secret";
 const USER: &str = "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=";
 /// The watcher type with which removeWatches removes watches of every kind.
 const ANY_WATCH: i32 = 3;
+
+/// The number of reads of a missing znode that make a multiRead longer than one slice.
+const PADDING_READS: usize = 256;
 
 /// An operation that a simulated client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -47,6 +50,8 @@ pub enum ClientOp {
     Delete(Path),
     /// Reads a znode's data. If the flag is set and the znode exists, also sets a watch.
     Read(Path, bool),
+    /// Reads a znode's data at the end of a multiRead that the server answers in several turns.
+    LongRead(Path),
     /// Checks whether a znode exists, and sets a watch either way.
     Watch(Path),
     /// Lists a znode's children. If the flag is set and the znode exists, also sets a watch.
@@ -158,6 +163,11 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
             Request::Auth(AuthPacket { auth_type: 0, scheme: Some("digest".into()), auth: Some(CREDENTIALS) })
         }
         ClientOp::Read(path, watch) => Request::GetData(GetDataRequest { path: Cow::Owned(name(path)), watch }),
+        ClientOp::LongRead(path) => {
+            let paths = std::iter::repeat_n("/-".to_owned(), PADDING_READS).chain([name(path)]);
+            let ops = paths.map(|path| MultiReadOp::GetData(GetDataRequest { path: path.into(), watch: false }));
+            Request::MultiRead(MultiReadRequest { ops: ops.collect() })
+        }
         ClientOp::Watch(path) => Request::Exists(ExistsRequest { path: Cow::Owned(name(path)), watch: true }),
         ClientOp::Join { node, observes } => {
             let role = if observes { "observer" } else { "participant" };
@@ -194,13 +204,20 @@ pub fn decode_reply(wish: ClientOp, err: i32, body: &[u8]) -> Answer {
         ClientOp::Read(path, _) | ClientOp::Watch(path) if PRIVATE.contains(&path) && err != 0 => {
             return Answer::Refused;
         }
-        ClientOp::Read(..) | ClientOp::Watch(_) | ClientOp::Sync => assert_eq!(err, 0, "{wish:?} cannot fail"),
+        ClientOp::Read(..) | ClientOp::LongRead(_) | ClientOp::Watch(_) | ClientOp::Sync => {
+            assert_eq!(err, 0, "{wish:?} cannot fail")
+        }
         _ if err != 0 => return Answer::Refused,
         _ => {}
     }
     match wish {
         ClientOp::Read(..) => {
             let found: GetDataResponse<'_> = record(body);
+            return Answer::Value(write_of(found.data.expect("clients never write null")));
+        }
+        ClientOp::LongRead(_) => {
+            let MultiResponse { results } = record(body);
+            let MultiResult::GetData(found) = &results[PADDING_READS] else { return Answer::Value(None) };
             return Answer::Value(write_of(found.data.expect("clients never write null")));
         }
         ClientOp::Watch(_) => return Answer::ModifiedAt(Some(record::<ExistsResponse>(body).stat.mzxid as u64)),

@@ -108,6 +108,8 @@ pub struct Setup {
     pub usage: Option<RecipeSetup>,
     /// Whether the servers receive forged confirmations, as an injected bug.
     pub forges_confirmations: bool,
+    /// The percentage of restarted servers that find their tree wrong once they serve, and heal.
+    pub divergence_percent: usize,
     /// The burst of work that the only client process causes, if any.
     pub burst: Option<Burst>,
     /// The time that a server needs for one unit of work.

@@ -15,6 +15,8 @@ pub struct QuorumTap {
     /// Decoded only until the leader has announced its epoch.
     from_leader: Packets,
     epoch: Option<u32>,
+    /// Whether the learner has hidden its history, so that the leader cannot count its promise.
+    pub has_abstained: bool,
 }
 
 /// Splits a stream into packets.
@@ -39,7 +41,13 @@ impl Packets {
 impl QuorumTap {
     /// Creates a tap for the learner `member`.
     pub fn new(member: NodeId) -> QuorumTap {
-        QuorumTap { member, from_learner: Packets::new(), from_leader: Packets::new(), epoch: None }
+        QuorumTap {
+            member,
+            from_learner: Packets::new(),
+            from_leader: Packets::new(),
+            epoch: None,
+            has_abstained: false,
+        }
     }
 
     /// Processes bytes from the leader.
@@ -64,6 +72,7 @@ impl QuorumTap {
             match packet.kind {
                 kind::ACK_EPOCH => {
                     let epoch = self.epoch.expect("the leader has announced its epoch");
+                    self.has_abstained = packet.zxid == 0;
                     promises.push(CheckEvent::Promised { member: self.member, epoch });
                 }
                 kind::ACK => promises.push(CheckEvent::Acknowledged { member: self.member, zxid: packet.zxid as u64 }),

@@ -136,8 +136,8 @@ impl Roles {
         }
     }
 
-    /// Runs one round: delivers the input from the log and from other members, does one slice of the replica's backlog,
-    /// and serves clients until their time is used up. Returns false if there was nothing to do.
+    /// Runs one round: delivers the input from the log and from other members, does one slice of the replica's backlog
+    /// and of the long replies, and serves clients until their time is used up. Returns false if there was nothing to do.
     pub fn act(&mut self, sockets: &mut Sockets, context: &mut Context<'_, Process>, now: Now) -> bool {
         let mut acted = false;
         let reports: Vec<FromLog> = std::iter::from_fn(|| self.from_log.pop()).collect();
@@ -153,6 +153,8 @@ impl Roles {
         }
         acted |= self.settle(sockets, context, now);
         acted |= self.replica.borrow_mut().announce(now);
+        acted |= self.settle(sockets, context, now);
+        acted |= self.frontend.step_long_answers(now);
         acted |= self.settle(sockets, context, now);
         let clients = Slice::begin();
         while self.cpu.admits(clients) && self.connections.step(&mut self.frontend, now) {

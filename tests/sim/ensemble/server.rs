@@ -65,6 +65,17 @@ pub struct Server {
     next_tick: u64,
     /// The timers that fired while the executor was busy.
     late_timers: Vec<u64>,
+    divergence: Divergence,
+}
+
+/// The progress of an injected fault: the server is told that its tree differs from a quorum's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Divergence {
+    None,
+    /// It happens once the server serves clients.
+    Planned,
+    Happened,
+    Healed,
 }
 
 impl Server {
@@ -79,6 +90,7 @@ impl Server {
             expired_at: 0,
             next_tick: TICK_TOKEN,
             late_timers: Vec::new(),
+            divergence: Divergence::None,
         };
         let start = server.begin(context);
         let (disk, salt) = (context.disk().clone(), context.random().bits());
@@ -179,6 +191,18 @@ impl Server {
         let Some(roles) = self.roles.as_ref().filter(|_| self.next_tick == token) else { return };
         let mut replica = roles.replica.borrow_mut();
         replica.on_member_tick(now);
+        let is_damaged = replica.member().is_some_and(|member| member.peer().is_damaged());
+        let has_abstained = self.sockets.take_abstention();
+        match self.divergence {
+            Divergence::Planned if roles.monitor.mode != Mode::Idle => {
+                self.divergence = Divergence::Happened;
+                replica.replace_diverged_tree(now);
+            }
+            Divergence::Happened if is_damaged => {}
+            Divergence::Happened => self.divergence = Divergence::Healed,
+            Divergence::Healed => assert!(!has_abstained, "promises: a member that has healed withholds its promise"),
+            Divergence::None | Divergence::Planned => {}
+        }
         let tick = self.setup.limits.tick_ms;
         if now.monotonic.to_i64() / tick != self.expired_at {
             self.expired_at = now.monotonic.to_i64() / tick;
@@ -242,6 +266,9 @@ impl Server {
     fn start(&mut self, keeper: MemberStore<SimDisk>, tree: Tree, context: &mut Context<'_, Process>) {
         let zxid = tree.last_zxid().to_u64();
         context.report(Report::StateLoaded { zxid, tree: tree.digest() });
+        if zxid > 0 && self.setup.divergence_percent > 0 && context.random().chance(self.setup.divergence_percent) {
+            self.divergence = Divergence::Planned;
+        }
         let Epochs { accepted, current, .. } = keeper.epochs();
         let (accepted, current, states) = (accepted.to_u32(), current.to_u32(), keeper.paths().generation);
         let memory = DurableState { accepted, current, zxid, states };

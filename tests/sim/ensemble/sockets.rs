@@ -57,6 +57,12 @@ impl Sockets {
         self.by_stream.contains_key(&stream)
     }
 
+    /// Returns whether this member has abstained on an open connection to a leader since the last call.
+    pub fn take_abstention(&mut self) -> bool {
+        let mut taps = self.by_socket.values_mut().filter_map(|socket| socket.tap.as_mut());
+        taps.any(|tap| std::mem::take(&mut tap.has_abstained))
+    }
+
     /// Executes a command from the replica.
     pub fn take(&mut self, message: ToLink, context: &mut Context<'_, Process>) {
         match message {

@@ -104,6 +104,7 @@ impl EnsembleTrial {
             paths: random.pick(&[3, 8, 20]),
             usage: None,
             forges_confirmations: false,
+            divergence_percent: 0,
             burst: None,
             unit_cost: 1,
             proxies: None,
@@ -271,6 +272,8 @@ impl Trial for EnsembleTrial {
         log_capture::fail_on_protocol_violation();
         let RunParams { setup, nodes, quality, .. } = self.draw(&mut Random::new(seed));
         let servers = setup.servers;
+        // Only there does a member have time to heal before the next one fails.
+        let setup = Setup { divergence_percent: if self.profile == Profile::Rolling { 50 } else { 0 }, ..setup };
         if self.profile == Profile::Wipes {
             let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
             let verdict = world.run(&mut LineageChecker::new(servers), BOUND);
