@@ -347,7 +347,9 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
 
     server.restart();
     long_session(server.address()).set("/step", b"four", -1).expect("it serves");
-    let continued = backup(admin, &backups).expect_success("a backup");
+    // The saved snapshots keep their dates, so the default interval would make a new one due.
+    let words = ["backup", "--snapshot-every", "1000y", "--server", &admin.to_string()];
+    let continued = ringkeeper(&words, Some(&backups)).expect_success("a backup");
     assert!(!continued.stdout.contains("snapshot") && continued.stderr.is_empty(), "{}", continued.stderr);
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
     assert!(verified.stdout.contains("zxid 0x19 to 0x107\n") && verified.stderr.is_empty(), "{}", verified.stderr);
