@@ -153,9 +153,7 @@ pub(super) fn read(key_store: &StoreFile, trust_store: Option<&StoreFile>) -> Re
     let identities = identities(opened).map_err(|error| of_keys(format!("{}: {error}", key_store.path.display())))?;
     let mut trusted = Vec::new();
     if let Some(file) = trust_store {
-        let store = file.open().map_err(of_trust)?;
-        // Java uses only certificates that are marked as trusted, but `openssl pkcs12` marks none.
-        trusted = if store.trusted.is_empty() { store.certificates } else { store.trusted };
+        trusted = file.open().map_err(of_trust)?.into_trusted();
         if trusted.is_empty() {
             return Err(of_trust(format!("{}: contains no certificate", file.path.display())));
         }

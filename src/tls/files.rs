@@ -24,8 +24,7 @@ pub fn read(trusted: Option<&Path>, key: Option<&Path>, password_file: Option<&P
     };
     let mut contents = StoreContents::default();
     if let Some(file) = trusted {
-        let Store { trusted: marked, certificates, .. } = open(file)?;
-        contents.trusted = if marked.is_empty() { certificates } else { marked };
+        contents.trusted = open(file)?.into_trusted();
         if contents.trusted.is_empty() {
             return Err(about(file, "has no certificate"));
         }

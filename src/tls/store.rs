@@ -2,8 +2,10 @@
 //!
 //! The content decides the format. Unlike in ZooKeeper, the file name does not matter.
 
-use p12_keystore::Pkcs12Archive;
+use std::collections::BTreeSet;
+
 use p12_keystore::error::Error;
+use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
 use crate::pem::{self, Section};
@@ -21,6 +23,24 @@ pub struct Store {
     pub certificates: Vec<CertificateDer<'static>>,
     /// Certificates that are marked as trusted. In a PEM file, all certificates are.
     pub trusted: Vec<CertificateDer<'static>>,
+    /// The positions in `certificates` of each key's own certificate.
+    own: BTreeSet<usize>,
+}
+
+impl Store {
+    /// Returns the certificates that are trusted if this is a trust store.
+    ///
+    /// As in ZooKeeper, these are the marked ones. ZooKeeper cannot use a store without any. In such a store we trust each key's own
+    /// certificate, but not its issuers. If it has no key either, we trust all, because `openssl pkcs12 -nokeys` marks none.
+    pub fn into_trusted(self) -> Vec<CertificateDer<'static>> {
+        if !self.trusted.is_empty() {
+            self.trusted
+        } else if self.keys.is_empty() {
+            self.certificates
+        } else {
+            self.own.iter().filter_map(|index| self.certificates.get(*index).cloned()).collect()
+        }
+    }
 }
 
 /// Why a store cannot be opened.
@@ -69,6 +89,7 @@ fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
         Store { trusted: contents.trusted.into_iter().map(CertificateDer::from).collect(), ..Store::default() };
     for (key, chain) in contents.keys {
         store.keys.push(PrivatePkcs8KeyDer::from(key).into());
+        store.own.extend(chain.first().map(|_| store.certificates.len()));
         store.certificates.extend(chain.into_iter().map(CertificateDer::from));
     }
     Ok(store)
@@ -80,14 +101,24 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
         Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => StoreError::Password,
         error => StoreError::Damaged(error.to_string()),
     })?;
-    let keys = archive.keys.into_iter().map(|bag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into()).collect();
+    let keys = archive.keys.iter().map(|bag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into()).collect();
     let (trusted, others): (Vec<_>, Vec<_>) = archive.certs.into_iter().partition(|bag| bag.trusted);
-    let certificate = |bag: p12_keystore::CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
+    let certificate = |bag: CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
     Ok(Store {
         keys,
+        own: archive.keys.iter().filter_map(|key| own_certificate(key, &others)).collect(),
         certificates: others.into_iter().map(certificate).collect(),
         trusted: trusted.into_iter().map(certificate).collect(),
     })
+}
+
+/// Finds a key's certificate by its id, or else by its alias. If the key has no id, it can also be the first certificate.
+fn own_certificate(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Option<usize> {
+    let id = key.local_key_id.as_ref().map(|id| &id.0);
+    let has_id = |bag: &CertificateBag| id.is_some() && bag.local_key_id.as_ref() == id;
+    let has_alias = |bag: &CertificateBag| key.friendly_name.is_some() && bag.friendly_name == key.friendly_name;
+    let found = certificates.iter().position(has_id).or_else(|| certificates.iter().position(has_alias));
+    found.or(id.is_none().then_some(0))
 }
 
 fn from_pem(file: &[u8], password: &str) -> Result<Store, StoreError> {
