@@ -4,7 +4,7 @@
 //! `anyExtendedKeyUsage`, critical policies, and most kinds of name constraints. The handshake and the revocation check both use this
 //! module, so revocation is checked on a path that is valid in every other respect.
 //!
-//! The search backtracks, and verifies at most [`SIGNATURES_MAX`] signatures. Certificate policies are not evaluated.
+//! The search backtracks, and verifies at most [`SIGNATURES_MAX`] signatures.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,15 +12,17 @@ use std::sync::Arc;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, OtherError};
 use x509_parser::oid_registry::{
-    OID_X509_EXT_BASIC_CONSTRAINTS, OID_X509_EXT_CERT_TYPE, OID_X509_EXT_CERTIFICATE_POLICIES,
-    OID_X509_EXT_CRL_DISTRIBUTION_POINTS, OID_X509_EXT_EXTENDED_KEY_USAGE, OID_X509_EXT_INHIBIT_ANY_POLICY,
-    OID_X509_EXT_KEY_USAGE, OID_X509_EXT_NAME_CONSTRAINTS, OID_X509_EXT_SUBJECT_ALT_NAME,
+    OID_X509_EXT_BASIC_CONSTRAINTS, OID_X509_EXT_CERTIFICATE_POLICIES, OID_X509_EXT_EXTENDED_KEY_USAGE,
+    OID_X509_EXT_INHIBIT_ANY_POLICY, OID_X509_EXT_KEY_USAGE, OID_X509_EXT_NAME_CONSTRAINTS,
+    OID_X509_EXT_POLICY_CONSTRAINTS, OID_X509_EXT_POLICY_MAPPINGS, OID_X509_EXT_SUBJECT_ALT_NAME,
 };
-use x509_parser::prelude::{FromDer as _, X509Certificate, X509Extension, X509Version};
+use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate, X509Extension, X509Version};
 use x509_parser::public_key::PublicKey;
 
+use crate::constraints::{self, Scope};
+use crate::name;
+use crate::policies::Policies;
 use crate::signature::is_signed_by;
-use crate::{constraints, name};
 
 /// The maximum number of intermediate authorities in one path, as in rustls.
 const INTERMEDIATES_MAX: usize = 6;
@@ -70,11 +72,20 @@ pub enum ChainError {
     WeakKey(String),
     #[error("its chain has too many certificates")]
     TooLong,
+    #[error("a certificate in its chain has no issuer, or has neither a subject nor a critical subjectAltName")]
+    Unnamed,
+    #[error("the certificate of {0:?} {1}; reissue it")]
+    Policy(String, &'static str),
+    #[error(
+        "the authorityKeyIdentifier of {0:?} does not match the key id and serial number of its issuer in the trust store; \
+         reissue it, or import the certificate that issued it"
+    )]
+    AuthorityKeyId(String),
 }
 
 /// The entries of a trust store that may issue certificates, by [`name::comparable`] subject.
 #[derive(Debug)]
-pub(super) struct Roots(HashMap<String, Vec<CertificateDer<'static>>>);
+pub(super) struct Roots(HashMap<Vec<String>, Vec<CertificateDer<'static>>>);
 
 /// A certificate and its parsed form.
 #[derive(Clone)]
@@ -86,7 +97,7 @@ pub(super) struct Link<'c> {
 struct Search<'c> {
     roots: &'c Roots,
     /// The peer's intermediate certificates, each with its comparable subject.
-    intermediates: Vec<(String, Link<'c>)>,
+    intermediates: Vec<(Vec<String>, Link<'c>)>,
     purpose: Purpose,
     now: i64,
     signatures_left: usize,
@@ -102,7 +113,7 @@ pub(super) fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
 impl Roots {
     /// Selects the authorities of a trust store. Version 1 has no extension that could forbid issuing, so it is allowed, as in Java.
     pub fn new(trusted: &[CertificateDer<'static>]) -> Roots {
-        let mut roots: HashMap<String, Vec<_>> = HashMap::new();
+        let mut roots: HashMap<_, Vec<_>> = HashMap::new();
         for entry in trusted {
             if let Some(parsed) = parse(entry).filter(|root| root.version() == X509Version::V1 || is_authority(root)) {
                 roots.entry(name::comparable(parsed.subject())).or_default().push(entry.clone());
@@ -127,7 +138,17 @@ impl Roots {
             Search { roots: self, intermediates, purpose, now, signatures_left: SIGNATURES_MAX, path: Vec::new() };
         search.check(&own.parsed)?;
         search.extend(own)?;
+        search.check_authority_key_id()?;
         Ok(search.path)
+    }
+
+    /// Whether a root with this subject has the key of `link`.
+    fn has_key(&self, subject: &[String], link: &Link<'_>) -> bool {
+        self.named(subject).any(|root| root.parsed.public_key().raw == link.parsed.public_key().raw)
+    }
+
+    fn named(&self, subject: &[String]) -> impl Iterator<Item = Link<'_>> + use<'_> {
+        self.0.get(subject).into_iter().flatten().filter_map(|der| Link::new(der))
     }
 }
 
@@ -154,9 +175,12 @@ impl<'c> Search<'c> {
     fn extend(&mut self, link: Link<'c>) -> Result<(), ChainError> {
         let issuer = name::comparable(link.parsed.issuer());
         self.path.push(link);
-        let roots = self.roots.0.get(&issuer).into_iter().flatten().filter_map(|der| Link::new(der));
+        let roots = self.roots.named(&issuer);
         let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
-        let others = self.intermediates.iter().filter(|(subject, link)| *subject == issuer && is_unused(link));
+        // A root that the peer has sent is no intermediate authority. As one, it would change the policies of the path.
+        let is_root = |link: &Link<'_>| self.roots.has_key(&issuer, link) && name::is_self_issued(&link.parsed);
+        let others =
+            self.intermediates.iter().filter(|(subject, link)| *subject == issuer && is_unused(link) && !is_root(link));
         let others = others.take(SIGNATURES_MAX).map(|(_, link)| (link.clone(), false));
         let candidates: Vec<_> = roots.map(|root| (root, true)).chain(others).collect();
         let mut refusal = ChainError::UnknownIssuer;
@@ -171,26 +195,55 @@ impl<'c> Search<'c> {
         Err(refusal)
     }
 
-    /// Name constraints are evaluated last, when a trusted authority has signed everything that they are compared with.
+    /// Name constraints and policies are evaluated last, when a trusted authority has signed everything that they are compared with.
     fn end_at(&mut self, root: Link<'c>) -> Result<(), ChainError> {
         self.check_signature(&root)?;
         for (index, authority) in self.path.iter().chain([&root]).enumerate().skip(1) {
-            // Java applies no constraints of a root. Applying them to a common name would lock out users such as CN=alice.
-            let is_root = index == self.path.len();
             let is_allowed = |(depth, link): (usize, &Link<'_>)| {
-                constraints::allow(&authority.parsed, &link.parsed, depth == 0 && !is_root)
+                let scope = match depth {
+                    1.. if name::is_self_issued(&link.parsed) => return true,
+                    _ if index == self.path.len() => Scope::Root,
+                    0 => Scope::Peer,
+                    _ => Scope::Intermediate,
+                };
+                constraints::allow(&authority.parsed, &link.parsed, scope)
             };
             if !self.path[..index].iter().enumerate().all(is_allowed) {
                 return Err(ChainError::NameConstraints(subject(&authority.parsed)));
             }
         }
+        let mut policies = Policies::new();
+        for (depth, Link { parsed, .. }) in self.path.iter().enumerate().rev() {
+            policies.add(parsed, depth == 0).map_err(|rule| ChainError::Policy(subject(parsed), rule))?;
+        }
         self.path.push(root);
         Ok(())
     }
 
+    /// Checks the `authorityKeyIdentifier` of the certificate that a root has signed, after a path was found.
+    ///
+    /// Java uses it to select the root, but only if the peer has sent its chain in order. It ignores the extension everywhere else.
+    fn check_authority_key_id(&self) -> Result<(), ChainError> {
+        let mut top = &self.path[0].parsed;
+        for (subject, link) in &self.intermediates {
+            if *subject != name::comparable(top.issuer()) {
+                return Ok(());
+            }
+            if self.roots.has_key(subject, link) {
+                break;
+            }
+            top = &link.parsed;
+        }
+        let mut roots = self.roots.named(&name::comparable(top.issuer())).peekable();
+        if roots.peek().is_none() || roots.any(|root| identifies(top, &root.parsed)) {
+            return Ok(());
+        }
+        Err(ChainError::AuthorityKeyId(subject(top)))
+    }
+
     fn continue_with(&mut self, issuer: Link<'c>) -> Result<(), ChainError> {
-        let authorities_below = self.path.len() - 1;
-        if authorities_below == INTERMEDIATES_MAX {
+        let below = &self.path[1..];
+        if below.len() == INTERMEDIATES_MAX {
             return Err(ChainError::TooLong);
         }
         self.check(&issuer.parsed)?;
@@ -198,6 +251,8 @@ impl<'c> Search<'c> {
             return Err(ChainError::NotAuthority(subject(&issuer.parsed)));
         }
         let limit = issuer.parsed.basic_constraints().ok().flatten().and_then(|found| found.value.path_len_constraint);
+        // A key rollover adds a certificate to the path, but no authority.
+        let authorities_below = below.iter().filter(|link| !name::is_self_issued(&link.parsed)).count();
         if limit.is_some_and(|limit| authorities_below > limit as usize) {
             return Err(ChainError::PathLength(subject(&issuer.parsed)));
         }
@@ -218,6 +273,9 @@ impl<'c> Search<'c> {
             |extension: &X509Extension<'_>| extension.critical && extension.parsed_extension().error().is_some();
         if certificate.extensions_map().is_err() || certificate.iter_extensions().any(is_unreadable) {
             return Err(ChainError::Malformed);
+        }
+        if !has_names(certificate) {
+            return Err(ChainError::Unnamed);
         }
         if matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_MODULUS_LEN_MIN)
         {
@@ -259,7 +317,33 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
         && certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
 }
 
-/// Policies restrict nothing unless `policyConstraints` requires one, and that extension is not in this list.
+/// Whether a certificate names its issuer and its owner. No name constraint could apply to one without a name.
+fn has_names(certificate: &X509Certificate<'_>) -> bool {
+    let listed = certificate.subject_alternative_name().ok().flatten();
+    let is_listed = listed.is_some_and(|names| names.critical && !names.value.general_names.is_empty());
+    certificate.issuer().iter().next().is_some() && (certificate.subject().iter().next().is_some() || is_listed)
+}
+
+/// Whether the `authorityKeyIdentifier` of `certificate` matches `root`. A value that one of them lacks is not compared.
+fn identifies(certificate: &X509Certificate<'_>, root: &X509Certificate<'_>) -> bool {
+    let root_id = root.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
+        _ => None,
+    });
+    let is_root_serial = |serial: &[u8]| {
+        let [wanted, found] = [serial, root.raw_serial()].map(|bytes| bytes.iter().skip_while(|byte| **byte == 0));
+        root.version() != X509Version::V3 || wanted.eq(found)
+    };
+    certificate.iter_extensions().all(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(wanted) => {
+            wanted.key_identifier.as_ref().zip(root_id).is_none_or(|(wanted, found)| wanted == found)
+                && wanted.authority_cert_serial.is_none_or(is_root_serial)
+        }
+        _ => true,
+    })
+}
+
+/// Returns the identifier of a critical extension that Java's path validation does not process.
 fn unknown_critical_extension(certificate: &X509Certificate<'_>) -> Option<String> {
     let known = [
         OID_X509_EXT_BASIC_CONSTRAINTS,
@@ -267,10 +351,10 @@ fn unknown_critical_extension(certificate: &X509Certificate<'_>) -> Option<Strin
         OID_X509_EXT_EXTENDED_KEY_USAGE,
         OID_X509_EXT_SUBJECT_ALT_NAME,
         OID_X509_EXT_NAME_CONSTRAINTS,
-        OID_X509_EXT_CRL_DISTRIBUTION_POINTS,
         OID_X509_EXT_CERTIFICATE_POLICIES,
+        OID_X509_EXT_POLICY_CONSTRAINTS,
+        OID_X509_EXT_POLICY_MAPPINGS,
         OID_X509_EXT_INHIBIT_ANY_POLICY,
-        OID_X509_EXT_CERT_TYPE,
     ];
     let unknown = certificate.iter_extensions().find(|extension| extension.critical && !known.contains(&extension.oid));
     unknown.map(|extension| shortened(&extension.oid.to_id_string()))

@@ -2,41 +2,57 @@
 //!
 //! DNS names, IP addresses, email addresses, URIs and directory names are compared. A name of another type, or a malformed one, is
 //! refused if the authority constrains that type.
+//!
+//! Java ignores the constraints of a root. We apply them, but without those of Java's rules that refuse more than the plain names do.
 
 use std::mem::discriminant;
 use std::net::IpAddr;
 
 use x509_parser::extensions::GeneralSubtree;
 use x509_parser::oid_registry::OID_X509_EXT_NAME_CONSTRAINTS;
-use x509_parser::prelude::{GeneralName, X509Certificate};
+use x509_parser::prelude::{GeneralName, X509Certificate, X509Name};
 
 use crate::{der, name};
 
 /// The maximum number of names times subtrees, for one certificate and one authority.
 const COMPARISONS_MAX: usize = 10_000;
+/// The encoding of a subtree's `minimum` with the default value.
+const MINIMUM_ZERO: [u8; 3] = [0x80, 1, 0];
+
+/// The places of an authority and of a certificate below it in their path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The authority is in the trust store. Common names are not checked, because that would lock out users such as CN=alice.
+    Root,
+    /// Both are intermediate authorities.
+    Intermediate,
+    /// The authority is an intermediate one, and the certificate is the peer's.
+    Peer,
+}
 
 /// Whether the constraints of `authority` allow all names in `certificate`.
-///
-/// `with_common_name` includes the common name, where it can serve as a host name.
-pub(super) fn allow(
-    authority: &X509Certificate<'_>,
-    certificate: &X509Certificate<'_>,
-    with_common_name: bool,
-) -> bool {
+pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>, scope: Scope) -> bool {
     let constraints = match authority.name_constraints() {
         Ok(Some(constraints)) => constraints.value,
         other => return other.is_ok(),
     };
     let [permitted, excluded] =
         [&constraints.permitted_subtrees, &constraints.excluded_subtrees].map(|list| list.as_deref().unwrap_or(&[]));
-    // The parser silently drops a list that it cannot read.
-    if count_subtrees(authority) != Some(permitted.len() + excluded.len()) {
+    // The parser silently drops a list that it cannot read, and the `minimum` and `maximum` that RFC 5280 forbids.
+    let Some(limits) = subtree_limits(authority) else { return false };
+    let has_limit = limits.iter().any(|limits| !limits.is_empty() && *limits != MINIMUM_ZERO);
+    if limits.len() != permitted.len() + excluded.len() || (has_limit && scope != Scope::Root) {
         return false;
     }
     let Ok(listed) = certificate.subject_alternative_name() else { return false };
     let listed = listed.map_or(&[][..], |names| &names.value.general_names);
     let subject = certificate.subject();
-    let common_name = name::common_name(subject).filter(|_| with_common_name);
+    let common_name = name::common_name(subject).filter(|text| match scope {
+        Scope::Root => false,
+        Scope::Intermediate => name::is_host(text),
+        Scope::Peer => true,
+    });
+    let common_name = common_name.as_deref();
     let octets = common_name.and_then(|text| text.parse::<IpAddr>().ok()).map(name::octets);
 
     let emails = subject.iter_email().filter(|_| listed.is_empty());
@@ -49,39 +65,59 @@ pub(super) fn allow(
     implied.extend(subject.iter().next().map(|_| GeneralName::DirectoryName(subject.clone())));
 
     (listed.len() + implied.len()) * (permitted.len() + excluded.len()) <= COMPARISONS_MAX
-        && listed.iter().chain(&implied).all(|name| is_allowed(name, permitted, excluded))
+        && listed.iter().chain(&implied).all(|name| is_allowed(name, permitted, excluded, scope))
 }
 
-/// Counts the entries of all lists in the encoded extension.
-fn count_subtrees(authority: &X509Certificate<'_>) -> Option<usize> {
+/// Returns the bytes after the name in each subtree of the encoded extension.
+fn subtree_limits<'c>(authority: &X509Certificate<'c>) -> Option<Vec<&'c [u8]>> {
     let extension = authority.get_extension_unique(&OID_X509_EXT_NAME_CONSTRAINTS).ok()??;
     let (mut lists, _) = der::split(extension.value)?;
-    let mut count = 0;
+    let mut limits = Vec::new();
     while !lists.is_empty() {
         let mut subtrees;
         (subtrees, lists) = der::split(lists)?;
         while !subtrees.is_empty() {
-            (_, subtrees) = der::split(subtrees)?;
-            count += 1;
+            let subtree;
+            (subtree, subtrees) = der::split(subtrees)?;
+            limits.push(der::split(subtree)?.1);
         }
     }
-    Some(count)
+    Some(limits)
 }
 
-fn is_allowed(name: &GeneralName<'_>, permitted: &[GeneralSubtree<'_>], excluded: &[GeneralSubtree<'_>]) -> bool {
+fn is_allowed(
+    name: &GeneralName<'_>,
+    permitted: &[GeneralSubtree<'_>],
+    excluded: &[GeneralSubtree<'_>],
+    scope: Scope,
+) -> bool {
     let is_invalid = |name: &GeneralName<'_>| matches!(name, GeneralName::Invalid(..));
     if is_invalid(name) || permitted.iter().chain(excluded).any(|subtree| is_invalid(&subtree.base)) {
         return false;
     }
     let applies = |subtree: &&GeneralSubtree<'_>| discriminant(&subtree.base) == discriminant(name);
     let mut permitted = permitted.iter().filter(applies).peekable();
-    let is_permitted =
-        permitted.peek().is_none() || permitted.any(|subtree| is_within(name, &subtree.base) == Some(true));
+    let permits = |subtree: &GeneralSubtree<'_>| match (name, &subtree.base) {
+        (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base)) if is_below(own, base) => true,
+        (GeneralName::DirectoryName(_), _) if scope != Scope::Root => false,
+        (name, base) => is_within(name, base) == Some(true),
+    };
+    let is_permitted = permitted.peek().is_none() || permitted.any(permits);
     let is_excluded = |subtree: &GeneralSubtree<'_>| match (name, &subtree.base) {
         (GeneralName::DNSName(pattern), GeneralName::DNSName(base)) if may_match_within(pattern, base) => true,
+        (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base))
+            if scope != Scope::Root && is_below(own, base) =>
+        {
+            true
+        }
         (name, base) => is_within(name, base) != Some(false),
     };
     is_permitted && !excluded.iter().filter(applies).any(is_excluded)
+}
+
+/// Whether Java finds the directory name `own` in the subtree `base`.
+fn is_below(own: &X509Name<'_>, base: &X509Name<'_>) -> bool {
+    name::comparable(own).starts_with(&name::comparable(base))
 }
 
 /// Whether a name with a wildcard, in any label, can match a host in the subtree `base`.
@@ -93,6 +129,8 @@ fn may_match_within(pattern: &str, base: &str) -> bool {
 }
 
 /// Whether `name` is in the subtree `base`. Returns `None` if they cannot be compared.
+///
+/// Directory names are compared as text, like `x509` identities. Otherwise another string type would yield an excluded identity.
 fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     Some(match (name, base) {
         (GeneralName::DNSName(host), GeneralName::DNSName(base)) => {

@@ -2,8 +2,8 @@
 //!
 //! - `store` reads keys and certificates, in the formats that `pem`, `jks` and `der` parse.
 //! - `files` reads the stores that command-line options name.
-//! - `verify` accepts or rejects a peer. `chain` validates its certificate path, and `constraints` the name
-//!   constraints.
+//! - `verify` accepts or rejects a peer. `chain` validates its certificate path, `constraints` the name
+//!   constraints, and `policies` the certificate policies. `resumption` repeats that for a resumed session.
 //! - `revocation` handles revocation lists and OCSP.
 //! - `signature` verifies the signatures of certificate authorities.
 //! - `settings` builds the rustls configuration. `p521` adds a key exchange that rustls lacks.
@@ -21,6 +21,8 @@ pub mod jks;
 pub mod name;
 mod p521;
 mod pem;
+mod policies;
+mod resumption;
 pub mod revocation;
 pub mod settings;
 mod signature;

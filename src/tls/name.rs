@@ -4,10 +4,14 @@
 //! Identities and ACLs are compared byte for byte, so the format matches Java exactly, including its quirks. For
 //! example, every string is read as UTF-8, regardless of its declared type.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
+use unicode_normalization::UnicodeNormalization as _;
+use x509_parser::asn1_rs::Tag;
+use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509Certificate, X509Name};
 
 /// The attribute types that have a name. Other types are written as an OID, with the value in hexadecimal.
@@ -40,7 +44,7 @@ pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let is_of_host = |name: &&GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
     let mut names = listed.iter().filter(is_of_host).peekable();
     if names.peek().is_none() {
-        return common_name(parsed.subject()).is_some_and(|subject| matches_host(subject, host));
+        return common_name(parsed.subject()).is_some_and(|subject| matches_host(&subject, host));
     }
     let octets = host.parse().ok().map(octets);
     names.any(|name| match (name, &octets) {
@@ -50,9 +54,32 @@ pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     })
 }
 
-/// Returns the most specific common name, which is the last one in the certificate.
-pub(super) fn common_name<'n>(subject: &'n X509Name<'_>) -> Option<&'n str> {
-    subject.iter_common_name().last()?.as_str().ok()
+/// Returns the most specific common name: the first one in the last part that has any.
+///
+/// A name in one of the old string types is returned only if it is a host.
+pub(super) fn common_name<'n>(subject: &'n X509Name<'_>) -> Option<Cow<'n, str>> {
+    let is_common_name = |attribute: &&AttributeTypeAndValue<'_>| *attribute.attr_type() == OID_X509_COMMON_NAME;
+    let found = subject.iter_rdn().filter_map(|part| part.iter().find(is_common_name)).last()?;
+    let char_len = match found.attr_value().tag() {
+        Tag::T61String | Tag::GeneralString => 1,
+        Tag::BmpString => 2,
+        Tag::UniversalString => 4,
+        _ => return found.as_str().ok().map(Cow::Borrowed),
+    };
+    let decode = |bytes: &[u8]| char::from_u32(bytes.iter().fold(0, |code, byte| code << 8 | u32::from(*byte)));
+    let text: String = found.as_slice().chunks(char_len).map(decode).collect::<Option<_>>()?;
+    // Java drops a byte order mark from a UniversalString.
+    let text = text.strip_prefix('\u{feff}').filter(|_| char_len == 4).unwrap_or(&text);
+    is_host(text).then(|| text.to_owned().into())
+}
+
+/// Whether Java takes a common name for a host: an IP address, or a DNS name without a wildcard or an underscore.
+pub(super) fn is_host(text: &str) -> bool {
+    let is_label = |label: &str| {
+        label.starts_with(|char| char != '-') && label.chars().all(|char| char.is_ascii_alphanumeric() || char == '-')
+    };
+    let is_number = text.chars().all(|char| char.is_ascii_digit() || char == '.');
+    text.parse::<IpAddr>().is_ok() || (!is_number && text.split('.').all(is_label))
 }
 
 /// Returns an address as a certificate stores it.
@@ -79,9 +106,18 @@ pub fn text(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
-/// Returns a form in which names are equal regardless of string type and case, as an issuer and a subject are in Java.
-pub(super) fn comparable(name: &X509Name<'_>) -> String {
-    text(name).to_ascii_lowercase()
+/// Returns the parts of a name, the most general first, in a form in which they are equal if they are equal in Java.
+pub(super) fn comparable(name: &X509Name<'_>) -> Vec<String> {
+    let sorted = |mut attributes: Vec<String>| {
+        attributes.sort();
+        attributes.join("+")
+    };
+    name.iter_rdn().map(|part| sorted(part.iter().map(comparable_attribute).collect())).collect()
+}
+
+/// Whether a certificate's issuer is also its subject, as when an authority signs its new key with its old one.
+pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    comparable(certificate.subject()) == comparable(certificate.issuer())
 }
 
 /// Returns the text of each part of a name, the most general first.
@@ -90,10 +126,27 @@ pub(super) fn parts(name: &X509Name<'_>) -> Vec<String> {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    format_attribute(attribute, &STRINGS, escaped)
+}
+
+/// Java ignores case, Unicode compatibility forms and extra spaces, but only in two string types.
+fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let text = format_attribute(attribute, &[Tag::Utf8String.0, Tag::PrintableString.0], |value| {
+        let value = String::from_utf8_lossy(value);
+        let words: Vec<_> = value.trim_matches(|char| char <= ' ').split(' ').filter(|word| !word.is_empty()).collect();
+        // Java escapes no `=` here, and a `#` only at the start, so these equal their full-width forms.
+        let text = escaped(words.join(" ").as_bytes()).replace("\\=", "=").replace("\\#", "#");
+        if text.starts_with('#') { format!("\\{text}") } else { text }
+    });
+    text.to_uppercase().to_lowercase().nfkd().collect()
+}
+
+/// Formats a value with `format` if its type has a name and its tag is in `strings`, and otherwise in hexadecimal.
+fn format_attribute(attribute: &AttributeTypeAndValue<'_>, strings: &[u32], format: fn(&[u8]) -> String) -> String {
     let (number, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
     let named = TYPES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
     match named {
-        Some(name) if STRINGS.contains(&value.tag().0) => format!("{name}={}", escaped(value.data)),
+        Some(name) if strings.contains(&value.tag().0) => format!("{name}={}", format(value.data)),
         _ => {
             let mut text = format!("{}=#", named.unwrap_or(&number));
             let tag =
@@ -131,6 +184,8 @@ pub fn fuzz_x509_name(bytes: &[u8]) {
     if let Ok((_, name)) = X509Name::from_der(bytes) {
         let text = text(&name);
         assert!(text.len() <= bytes.len() * 64, "the text's length is bounded by the input's");
+        assert!(comparable(&name).concat().len() <= bytes.len() * 64, "so is that of the comparable form");
+        common_name(&name);
     }
 }
 
@@ -167,7 +222,7 @@ mod tests {
         use crate::der::element;
         let part = |text: &[u8]| element(0x31, &[&element(0x30, &[&[6, 3, 0x55, 4, 3], &element(12, &[text])])]);
         let der = element(0x30, &[&part(b"Computers"), &part(b"member")]);
-        assert_eq!(common_name(&X509Name::from_der(&der).unwrap().1), Some("member"));
+        assert_eq!(common_name(&X509Name::from_der(&der).unwrap().1).as_deref(), Some("member"));
     }
 
     /// Compares with the text that Java 17 produced for each DER name.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use rustls::client::ResolvesClientCert;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{Acceptor, ClientHello, NoClientAuth, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
     ClientConfig, NamedGroup, ServerConfig, SignatureAlgorithm, SignatureScheme, SupportedProtocolVersion, version,
@@ -13,6 +14,8 @@ use rustls::{
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::p521::P521;
+use crate::resumption;
+use crate::signature::is_signed_by;
 use crate::store::Store;
 use crate::verify::{ClientVerifier, ServerVerifier};
 
@@ -114,14 +117,16 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
 fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![own.clone()];
     while chain.len() <= all.len() {
-        let Some(last) = chain.last().and_then(|last| X509Certificate::from_der(last).ok()) else { break };
-        let issuer = last.1.issuer().as_raw().to_vec();
-        let is_issuer = |certificate: &&CertificateDer<'static>| {
-            !chain.contains(certificate)
-                && X509Certificate::from_der(certificate)
-                    .is_ok_and(|(_, parsed)| parsed.subject().as_raw() == issuer && parsed.issuer().as_raw() != issuer)
-        };
-        let Some(next) = all.iter().find(is_issuer) else { break };
+        let Some((_, last)) = chain.last().and_then(|last| X509Certificate::from_der(last).ok()) else { break };
+        let issuer = last.issuer().as_raw();
+        let unused = all.iter().filter(|der| !chain.contains(der));
+        let parsed = unused.filter_map(|der| Some((der, X509Certificate::from_der(der).ok()?.1)));
+        let named: Vec<_> = parsed.filter(|(_, parsed)| parsed.subject().as_raw() == issuer).collect();
+        // After a key rollover, several certificates of an authority have the same subject, and one is also its own issuer.
+        let signer = named.iter().find(|(_, parsed)| is_signed_by(&last, parsed) && !is_signed_by(parsed, parsed));
+        // The peer may support a signature that we do not.
+        let by_name = || named.iter().find(|(_, parsed)| parsed.issuer().as_raw() != issuer);
+        let Some(&(next, _)) = signer.or_else(by_name) else { break };
         chain.push(next.clone());
     }
     chain
@@ -238,21 +243,18 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&rules.versions())
         .map_err(|_| SettingsError::Ciphers(Vec::new()))?;
-    let builder = match rules.client_auth {
-        ClientAuth::None => builder.with_no_client_auth(),
-        auth => builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
-            &contents.trusted,
-            &provider,
-            auth == ClientAuth::Need,
-        ))),
+    let verifier: Arc<dyn ClientCertVerifier> = match rules.client_auth {
+        ClientAuth::None => Arc::new(NoClientAuth),
+        auth => Arc::new(ClientVerifier::new(&contents.trusted, &provider, auth == ClientAuth::Need)),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(keys));
-    // A client that resumes a session needs no signature. The ticket key lives as long as this configuration, so
-    // reloading the stores forces full handshakes.
+    let mut config = builder.with_client_cert_verifier(Arc::clone(&verifier)).with_cert_resolver(Arc::new(keys));
+    // Neither side signs a resumed handshake. The ticket key lives as long as this configuration, so reloading the
+    // stores forces full handshakes.
     if let Ok(tickets) = aws_lc_rs::Ticketer::new() {
         config.ticketer = tickets;
         config.send_tls13_tickets = 1;
     }
+    resumption::verify_clients(&mut config, verifier);
     Ok(config)
 }
 
@@ -272,5 +274,7 @@ pub fn client(contents: &StoreContents, rules: &TlsRules, checks_names: bool) ->
         .with_client_cert_resolver(Arc::new(KeyResolver::new(&contents.identities)?));
     // SNI is not needed, because each server has one certificate, and it cannot carry an IP address.
     config.enable_sni = false;
+    // rustls would resume a session without verifying the server's chain again, and gives a client no access to the saved chain.
+    config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -19,7 +19,9 @@ use rustls::{
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::chain::{self, ChainError, Purpose, Roots};
-use crate::{constraints, der, name};
+use crate::constraints::{self, Scope};
+use crate::policies::Policies;
+use crate::{der, name, resumption};
 
 /// A trust store, prepared for verification.
 #[derive(Debug)]
@@ -247,11 +249,13 @@ pub fn explain_to_client(error: &Error) -> String {
     }
 }
 
-/// Validates arbitrary bytes as a peer's certificate followed by its authority, for the fuzzer.
+/// Validates arbitrary bytes as a peer's certificate followed by its authority, for the fuzzer. Also reads them as
+/// a saved session.
 ///
 /// # Panics
 /// If an empty trust store accepts the chain.
 pub fn fuzz_certificate(bytes: &[u8]) {
+    resumption::client_chain(bytes);
     let Ok((rest, own)) = X509Certificate::from_der(bytes) else { return };
     let (der, others) = (&bytes[..bytes.len() - rest.len()], [CertificateDer::from(rest.to_vec())]);
     let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
@@ -260,6 +264,7 @@ pub fn fuzz_certificate(bytes: &[u8]) {
     assert!(Roots::new(&[]).path(der, &others, Purpose::Client, now).is_err());
     let _ = Roots::new(&others).path(der, &[], Purpose::Server, now);
     // A mutated certificate fails its signature check, so the path never reaches these.
-    constraints::allow(chain::parse(rest).as_ref().unwrap_or(&own), &own, true);
+    constraints::allow(chain::parse(rest).as_ref().unwrap_or(&own), &own, Scope::Peer);
+    let _ = Policies::new().add(&own, false);
     name::is_for(&CertificateDer::from(der), "one.example");
 }

@@ -38,10 +38,17 @@ root() {
 }
 
 # issue NAME KEY ISSUER EXTENSIONS [OPTION...]: without extensions the certificate has version 1.
+# The variable `subject` replaces the subject, and `mask` selects its string type.
 issue() {
     request "$1" "$2"
     printf '%b' "$4" >extensions
-    openssl x509 -req -in "$2.csr" -subj "${subject:-/O=Example/CN=$1}" -CA "$3.crt" -CAkey "$3.key" -days 30 \
+    local csr=(-in "$2.csr" -subj "${subject:-/O=Example/CN=$1}")
+    if [ -n "${mask:-}" ]; then
+        printf '%s\n' '[req]' distinguished_name=name "string_mask=$mask" '[name]' >mask.cnf
+        openssl req -new -config mask.cnf -utf8 -key "$2.key" "${csr[@]:2}" -out masked.csr
+        csr=(-in masked.csr)
+    fi
+    openssl x509 -req "${csr[@]}" -CA "$3.crt" -CAkey "$3.key" -days 30 \
         ${4:+-extfile extensions} "${@:5}" -out "$1.crt"
     if cmp -s "$3.crt" "$3.chain"; then cp "$3.crt" "$1.chain"; else cat "$3.crt" "$3.chain" >"$1.chain"; fi
 }
@@ -49,6 +56,7 @@ issue() {
 authority='basicConstraints=critical,CA:TRUE'
 leaf='basicConstraints=CA:FALSE'
 any='extendedKeyUsage=anyExtendedKeyUsage'
+t61=MASK:0x4 bmp=MASK:0x800
 
 for curve in P-256 P-384 P-521 secp256k1; do key $curve EC ec_paramgen_curve:$curve; done
 for name in other third; do key $name EC ec_paramgen_curve:P-256; done
@@ -106,6 +114,8 @@ extended netscape-server nsCertType=server no yes nsCertType
 extended critical-policy certificatePolicies=critical,1.2.3.4 yes yes
 extended critical-names subjectAltName=critical,URI:spiffe://example/a,email:a@example.com,DNS:a_b.example yes yes
 extended critical-malformed subjectAltName=critical,DER:0500 no no
+extended critical-lists crlDistributionPoints=critical,URI:file:/nowhere no no
+extended critical-netscape nsCertType=critical,client no no
 extended unknown 1.2.3.4=ASN1:NULL yes yes
 extended critical-unknown 1.2.3.4=critical,ASN1:NULL no no
 extended authority-critical-unknown "$authority\n1.2.3.4=critical,ASN1:NULL" no no
@@ -132,10 +142,7 @@ intermediate middle-critical-unknown ca "$authority\n1.2.3.4=critical,ASN1:NULL"
 intermediate middle-needs-policy ca "$authority\npolicyConstraints=critical,requireExplicitPolicy:0" no no
 intermediate middle-cannot-sign ca "$authority\nkeyUsage=digitalSignature" no no
 intermediate middle-inhibits ca "$authority\ninhibitAnyPolicy=critical,0" yes yes
-intermediate middle-wants-policy ca "$authority\npolicyConstraints=requireExplicitPolicy:0" no yes policyConstraints
-issue policy third ca "$authority\npolicyConstraints=critical,requireExplicitPolicy:0\ncertificatePolicies=1.2.3.4"
-issue policy-satisfied P-256 policy certificatePolicies=1.2.3.4
-client policy-satisfied yes no policyConstraints
+intermediate middle-critical-lists ca "$authority\ncrlDistributionPoints=critical,URI:file:/nowhere" no no
 # The issuer's name is a PrintableString here, and a UTF8String in the trust store.
 printf '%s\n' '[req]' distinguished_name=name string_mask=default '[name]' >printable.cnf
 cp ca.key printable.key
@@ -181,6 +188,108 @@ named outside-root limited-root subjectAltName=DNS:a.example.org yes no "entry o
 subject=/CN=alice named user-below-limited-root limited-root $leaf yes yes
 # Permits the DNS name "a", followed by an empty entry.
 intermediate malformed-constraints ca "$authority\nnameConstraints=critical,DER:3009a00730038201613000" no no
+# Java removes a permitted subtree that a lower authority excludes. If it was the only one, Java permits all other names.
+issue permits third ca "$authority\nnameConstraints=critical,permitted;DNS:example.com"
+subject='/CN=Issuing CA' issue excludes P-384 permits "$authority\nnameConstraints=critical,excluded;DNS:example.com"
+named nothing-permitted excludes subjectAltName=DNS:a.example.org yes no "another authority"
+
+# Common names in the old string types, and those of intermediate authorities.
+for case in t61:$t61 bmp:$bmp; do
+    mask=${case#*:} subject=/CN=a.example.org named "${case%%:*}-outside" limited $leaf no no
+    mask=${case#*:} subject=/CN=a.example.com named "${case%%:*}-inside" limited $leaf yes yes
+done
+mask=$t61 subject=/CN=11.1.2.3 named t61-ip-outside limited $leaf no no
+mask=$t61 subject='/CN=Alice Smith' named t61-no-host limited $leaf yes yes
+subject=/CN=a.example.org issue host-outside P-384 limited $authority
+named below-host-outside host-outside $inside no no
+subject='/CN=Issuing CA' issue no-host P-384 limited $authority
+named below-no-host no-host $inside yes yes
+
+# Certificates without a subject.
+subject=/ named no-name limited $leaf no no
+subject=/ named no-subject limited $inside no no
+subject=/ named no-subject-critical-names limited subjectAltName=critical,DNS:a.example.com yes yes
+
+# Subtrees that permit the DNS name "a", with a maximum or a minimum.
+subtree() { printf %s "$authority\nnameConstraints=critical,DER:300aa0083006820161$1"; }
+for case in maximum:810101:no minimum:800101:no minimum-zero:800100:yes; do
+    IFS=: read -r name limit result <<<"$case"
+    issue "$name" third ca "$(subtree "$limit")"
+    named "below-$name" "$name" subjectAltName=DNS:a "$result" "$result"
+done
+root maximum-root P-384 "$(subtree 810101)"
+named below-maximum-root maximum-root subjectAltName=DNS:a yes yes
+
+# Spellings of a directory name.
+admins() { printf %s "$authority\nnameConstraints=critical,$1;dirName:name\n[name]\nOU=Key Admins"; }
+issue no-admins third ca "$(admins excluded)"
+issue only-admins third ca "$(admins permitted)"
+for case in 'plain:Key Admins' 'capitals:KEY ADMINS' 'doubled:Key  Admins' 'trailing:Key Admins ' 'wide:Ｋey Admins'; do
+    mask=utf8only subject="/OU=${case#*:}/CN=a" named "excluded-${case%:*}" no-admins $leaf no no
+    mask=utf8only subject="/OU=${case#*:}/CN=a" named "permitted-${case%:*}" only-admins $leaf yes yes
+done
+subject=/OU=KeyAdmins/CN=a named not-excluded no-admins $leaf yes yes
+mask=$t61 subject='/OU=Key Admins/CN=a' named excluded-t61 no-admins $leaf yes no "another string type"
+mask=$t61 subject='/OU=Key Admins/CN=a' named permitted-t61 only-admins $leaf no no
+root admins-root P-384 "$(admins permitted)"
+mask=$t61 subject='/OU=Key Admins/CN=a' named t61-below-root admins-root $leaf yes yes
+# alias_of_ca NAME RESULTS...: a client whose issuer is another spelling of the name of ca.
+alias_of_ca() {
+    issue "$1" other ca $authority
+    mask='' subject='' issue "below-$1" P-256 "$1" $leaf
+    cp ca.crt "below-$1.chain"
+    client "below-$1" "${@:2}"
+}
+mask=utf8only subject='/O=Ｅxample /CN=CA' alias_of_ca spelled-issuer yes yes
+mask=$t61 subject=/O=Example/CN=ca alias_of_ca t61-issuer no no
+
+# Key rollovers: an authority signs its new key with its old one.
+subject=/O=Example/CN=middle issue rollover P-384 middle $authority
+below rollover yes yes
+issue too-deep-after-rollover P-521 rollover $authority
+below too-deep-after-rollover no no
+subject=/O=Example/CN=only-admins issue admins-rollover P-384 only-admins $authority
+subject='/OU=Key Admins/CN=a' named inside-after-rollover admins-rollover $leaf yes yes
+named outside-after-rollover admins-rollover $leaf no no
+subject=/O=Example/CN=only-admins named self-issued-outside only-admins $leaf no no
+
+# Authority key ids. Java compares them only with a root, and only in a chain that is in order.
+wrong_id=authorityKeyIdentifier=DER:3003800101
+extended wrong-key-id $wrong_id no no
+extended wrong-serial authorityKeyIdentifier=DER:3003820101 no no
+extended key-id-and-serial authorityKeyIdentifier=keyid,issuer:always yes yes
+intermediate middle-wrong-key-id ca "$authority\n$wrong_id" no no
+named wrong-key-id-below-middle middle $wrong_id yes yes
+named wrong-key-id-out-of-order ca $wrong_id yes yes
+cp middle.crt wrong-key-id-out-of-order.chain
+
+# Policies. policy NAME EXTENSIONS CLIENT_POLICY RESULTS...
+policy() { issue "$1" third ca "$authority\n$2"; named "below-$1" "$1" "certificatePolicies=$3" "${@:4}"; }
+one=certificatePolicies=1.2.3.4 every=certificatePolicies=anyPolicy maps=policyMappings=1.2.3.4:1.2.3.5
+needs=policyConstraints=critical,requireExplicitPolicy:0
+policy from-any "$every\npolicyMappings=anyPolicy:1.2.3.4" 1.2.3.4 no no
+policy to-any "$one\npolicyMappings=1.2.3.4:anyPolicy" 1.2.3.4 no no
+policy from-any-without-policies policyMappings=anyPolicy:1.2.3.4 1.2.3.4 yes yes
+policy other-policy $one 1.2.3.5 yes yes
+policy needed "$one\n$needs" 1.2.3.4 yes yes
+policy needed-other "$one\n$needs" 1.2.3.5 no no
+policy needed-not-critical "$one\npolicyConstraints=requireExplicitPolicy:0" 1.2.3.5 no no
+policy needed-next "$one\npolicyConstraints=requireExplicitPolicy:1" 1.2.3.5 no no
+policy needed-later "$one\npolicyConstraints=requireExplicitPolicy:2" 1.2.3.5 yes yes
+policy needed-any "$one\n$needs" anyPolicy yes yes
+policy needed-any-inhibited "$one\n$needs\ninhibitAnyPolicy=critical,0" anyPolicy no no
+policy needed-any-inhibited-not-critical "$one\n$needs\ninhibitAnyPolicy=0" anyPolicy yes yes
+policy mapped "$one\n$needs\npolicyMappings=critical,1.2.3.4:1.2.3.5" 1.2.3.5 yes yes
+policy mapped-away "$one\n$needs\n$maps" 1.2.3.4 no no
+for case in 0:no 1:yes; do
+    issue inhibits P-384 ca "$authority\n$every\n$needs,inhibitPolicyMapping:${case%:*}"
+    issue maps third inhibits "$authority\n$one\n$maps"
+    named "mapping-inhibited-${case%:*}" maps certificatePolicies=1.2.3.5 "${case#*:}" "${case#*:}"
+done
+qualified='@policy\n[policy]\npolicyIdentifier=1.2.3.4\nCPS=file:/nowhere'
+extended qualified "certificatePolicies=$qualified" yes yes
+extended critical-qualified "certificatePolicies=critical,$qualified" no no
+named critical-qualified-without-policies middle "certificatePolicies=critical,$qualified" yes yes
 
 # A certificate with the name of a trusted CA but a different key.
 cp third.key impostor.key
@@ -236,10 +345,16 @@ openssl x509 -in ca.crt -addreject clientAuth -out ca-rejected.pem
 expect trustStore ca-rejected.pem "" yes no -addreject
 openssl pkcs12 -export -nokeys -in ca.crt -passout pass:$secret -out ca-openssl.p12
 expect trustStore ca-openssl.p12 $secret no yes "openssl pkcs12"
+# Trust stores with only a key entry, whose issuer must not be trusted. The client is P-256.
+expect trustStore default.p12 $secret no no
+expect trustStore sha512-mac.p12 $secret no yes "only private keys"
+openssl pkcs12 -export -in ca.crt -inkey ca.key -passout pass:$secret -out ca-key.p12
+expect trustStore ca-key.p12 $secret no yes "only private keys"
 
 # Stores and certificates from keytool.
 store() { echo "-keystore $1 -storetype $([[ $1 = *.jks ]] && echo JKS || echo PKCS12) -storepass $secret"; }
 pair() { echo "-genkeypair $(store "$1") -keypass $secret -alias ${alias:-own} -dname CN=$1 -keyalg ${*:2}"; }
+copy() { echo "-importkeystore -srckeystore $1 -srcstorepass $secret $(store "$2" | sed 's/-\(key\)*store/-dest\1store/g')"; }
 sign() { echo "-gencert $(store "$2") -alias own -rfc -infile P-256.csr -outfile $1.crt ${*:3}"; }
 {
     for curve in 256 384 521; do pair ec-$curve.p12 EC -groupname secp${curve}r1 -ext bc:c; done
@@ -259,6 +374,9 @@ sign() { echo "-gencert $(store "$2") -alias own -rfc -infile P-256.csr -outfile
         echo "-exportcert $(store $type.p12) -alias own -rfc -file keytool-$type.chain"
         sign keytool-$type $type.p12
     done
+    copy default.p12 issued-key.jks
+    for file in ca-key.jks ca-key-and-other.{jks,p12}; do copy ca-key.p12 "$file"; done
+    for file in ca-key-and-other.{jks,p12}; do echo "-importcert -noprompt $(store "$file") -alias other -file ca-rsa.crt"; done
     sign keytool-pss rsa.p12 -sigalg RSASSA-PSS
     sign keytool-sha512 ec-256.p12 -sigalg SHA512withECDSA -ext eku=anyExtendedKeyUsage
 } | keytool_batch
@@ -275,3 +393,5 @@ expect keyStore rsa-pss.p12 $secret yes no "RSASSA-PSS keys"
 expect keyStore ed448.p12 $secret no no
 expect keyStore dsa.p12 $secret no no
 for file in trust.p12 trust.jks mixed.p12; do expect trustStore $file $secret yes yes; done
+for file in issued-key.jks ca-key-and-other.{jks,p12}; do expect trustStore "$file" $secret no no; done
+expect trustStore ca-key.jks $secret no yes "only private keys"

@@ -1,5 +1,8 @@
 //! TLS for every kind of client, with a configuration file that ZooKeeper also accepts, and TLS between members.
 
+mod resumption;
+mod rollover;
+
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

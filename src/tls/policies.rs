@@ -1,0 +1,112 @@
+//! Evaluates the certificate policies of a path (RFC 5280, 6.1), with Java's default parameters.
+//!
+//! Every policy is acceptable, so it matters only whether some policy is valid for the whole path. The last level of the RFC's
+//! policy tree is enough to decide that. Its size is bounded by the number of policies and mappings in the path.
+
+use std::collections::HashSet;
+
+use x509_parser::extensions::{ParsedExtension, PolicyInformation};
+use x509_parser::prelude::X509Certificate;
+
+use crate::name;
+
+/// The encoded identifier of `anyPolicy`, 2.5.29.32.0.
+const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
+
+/// The state after the certificates between the root and the next one.
+///
+/// Each counter is the number of further certificates after which its rule takes effect.
+pub(super) struct Policies<'c> {
+    /// The policies that the next certificate can continue. After this is empty, it stays empty.
+    expected: HashSet<&'c [u8]>,
+    require_policy: u32,
+    inhibit_mapping: u32,
+    inhibit_any: u32,
+}
+
+impl<'c> Policies<'c> {
+    /// Returns the state below a root, whose own extensions are ignored.
+    pub fn new() -> Policies<'c> {
+        let never = u32::MAX;
+        Policies { expected: [ANY_POLICY].into(), require_policy: never, inhibit_mapping: never, inhibit_any: never }
+    }
+
+    /// Adds the next certificate on the way from the root to the peer. The error describes the rule that it violates.
+    pub fn add(&mut self, certificate: &'c X509Certificate<'_>, is_peer: bool) -> Result<(), &'static str> {
+        self.keep_listed(certificate, !is_peer && name::is_self_issued(certificate))?;
+        if is_peer {
+            self.count(certificate);
+        } else {
+            self.map(certificate)?;
+        }
+        if self.require_policy == 0 && self.expected.is_empty() {
+            return Err("has no policy that satisfies the policyConstraints in its chain");
+        }
+        if !is_peer {
+            self.count(certificate);
+        }
+        Ok(())
+    }
+
+    /// Keeps the expected policies that the certificate lists.
+    fn keep_listed(&mut self, certificate: &'c X509Certificate<'_>, is_rollover: bool) -> Result<(), &'static str> {
+        let found = certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::CertificatePolicies(listed) => Some((&listed[..], extension.critical)),
+            _ => None,
+        });
+        let (listed, is_critical) = found.filter(|_| !self.expected.is_empty()).unwrap_or_default();
+        let is_qualified = |policy: &PolicyInformation<'_>| {
+            policy.policy_id.as_bytes() != ANY_POLICY && policy.policy_qualifiers.iter().flatten().next().is_some()
+        };
+        if is_critical && listed.iter().any(is_qualified) {
+            return Err("has critical certificatePolicies with qualifiers");
+        }
+        let mut valid: HashSet<_> = listed.iter().map(|policy| policy.policy_id.as_bytes()).collect();
+        let keeps_all = valid.remove(ANY_POLICY) && (self.inhibit_any > 0 || is_rollover);
+        valid.retain(|policy| self.is_expected(policy));
+        if keeps_all {
+            valid.extend(&self.expected);
+        }
+        self.expected = valid;
+        Ok(())
+    }
+
+    /// Applies an authority's `policyMappings`. Like Java, it ignores them if no policy is left.
+    fn map(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
+        let found = authority.policy_mappings().ok().flatten().filter(|_| !self.expected.is_empty());
+        let mappings = found.iter().flat_map(|found| &found.value.mappings);
+        let mut pairs: Vec<_> = mappings
+            .map(|pair| (pair.issuer_domain_policy.as_bytes(), pair.subject_domain_policy.as_bytes()))
+            .collect();
+        if pairs.iter().any(|(from, to)| *from == ANY_POLICY || *to == ANY_POLICY) {
+            return Err("has policyMappings from or to anyPolicy");
+        }
+        pairs.retain(|(from, _)| self.is_expected(from));
+        for (from, _) in &pairs {
+            self.expected.remove(from);
+        }
+        if self.inhibit_mapping > 0 {
+            self.expected.extend(pairs.iter().map(|(_, to)| *to));
+        }
+        Ok(())
+    }
+
+    /// Advances the counters past a certificate, and lowers them to its own limits.
+    fn count(&mut self, certificate: &X509Certificate<'_>) {
+        let step = u32::from(!name::is_self_issued(certificate));
+        let constraints = certificate.policy_constraints().ok().flatten().map(|found| found.value);
+        // RFC 5280 requires this extension to be critical, and Java ignores it otherwise.
+        let inhibit_any = certificate.inhibit_anypolicy().ok().flatten().filter(|found| found.critical);
+        for (counter, limit) in [
+            (&mut self.require_policy, constraints.and_then(|limits| limits.require_explicit_policy)),
+            (&mut self.inhibit_mapping, constraints.and_then(|limits| limits.inhibit_policy_mapping)),
+            (&mut self.inhibit_any, inhibit_any.map(|found| found.value.skip_certs)),
+        ] {
+            *counter = counter.saturating_sub(step).min(limit.unwrap_or(u32::MAX));
+        }
+    }
+
+    fn is_expected(&self, policy: &[u8]) -> bool {
+        self.expected.contains(policy) || self.expected.contains(ANY_POLICY)
+    }
+}

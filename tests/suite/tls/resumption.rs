@@ -1,0 +1,179 @@
+//! Resumed TLS sessions, on every port, while the clock of the process under test passes the end of a certificate.
+//!
+//! Regression: a resumed handshake did not verify the chain, so a peer kept its identity after its certificate had expired.
+
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+
+use ::tls::settings::{self, ClientAuth, TlsRules};
+use rustls::client::{Resumption, Tls12Resumption};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, HandshakeKind, ProtocolVersion};
+use support::certificates::{Authority, LOOPBACK};
+use support::client::{FRAME_LIMIT, Handshake};
+use support::ensemble::{self, Ensemble};
+use support::proxy::Proxy;
+use support::server::free_address;
+use support::wire::frame;
+
+use super::{authority, member_lines};
+use crate::{start, under_test};
+
+/// A wall clock for chosen processes, through libfaketime.
+///
+/// It starts an hour before the certificate `brief` expires. The step past that is too short to outdate a session ticket.
+struct Clock(PathBuf);
+
+impl Clock {
+    /// Also issues `brief`, which is valid for one day.
+    fn new(authority: &Authority) -> Clock {
+        authority.issue("brief", "/CN=localhost", LOOPBACK);
+        authority
+            .openssl("x509 -req -in brief.csr -CA ca.pem -CAkey ca.key -days 1 -extfile extensions -out brief.crt");
+        authority.store("brief");
+        let clock = Clock(authority.path("clock"));
+        clock.set("+23h");
+        clock
+    }
+
+    fn pass_expiry(&self) {
+        self.set("+25h");
+    }
+
+    fn set(&self, offset: &str) {
+        let next = self.0.with_extension("next");
+        fs::write(&next, offset).and_then(|()| fs::rename(&next, &self.0)).expect("it is the test's directory");
+    }
+
+    fn environment(&self) -> [(&str, &str); 5] {
+        [
+            // The dynamic linker expands $LIB.
+            ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+            ("FAKETIME_TIMESTAMP_FILE", self.0.to_str().expect("the path is UTF-8")),
+            ("FAKETIME_NO_CACHE", "1"),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+            ("NO_FAKE_STAT", "1"),
+        ]
+    }
+
+    fn proxy(&self, authority: &Authority, arguments: &str) -> Proxy {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+        command.current_dir(authority.path("")).envs(self.environment());
+        Proxy::spawn(command, &arguments.split(' ').collect::<Vec<_>>())
+    }
+}
+
+/// Returns a client for each way to resume: by session id and by ticket in TLS 1.2, and by ticket in TLS 1.3.
+fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
+    let contents = ::tls::files::read(Some(&authority.path("ca.pem")), Some(&authority.path(key)), None);
+    let contents = contents.expect("the files were made");
+    let ways = [
+        ([true, false], Tls12Resumption::SessionIdOnly),
+        ([true, false], Tls12Resumption::SessionIdOrTickets),
+        ([false, true], Tls12Resumption::Disabled),
+    ];
+    ways.map(|(versions, way)| {
+        let rules = TlsRules { versions, ciphers: Vec::new(), client_auth: ClientAuth::None };
+        let mut config = settings::client(&contents, &rules, false).expect("the key is valid");
+        config.resumption = Resumption::default().tls12_resumption(way);
+        Arc::new(config)
+    })
+}
+
+/// Performs a handshake, and waits until the server has accepted or refused it.
+fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKind, Error> {
+    let mut socket = TcpStream::connect(port).expect("it listens");
+    socket.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
+    let mut session = ClientConnection::new(Arc::clone(client), port.ip().into())?;
+    // In TLS 1.3 the server verifies the client last, and then sends a ticket.
+    while session.is_handshaking()
+        || (session.protocol_version() == Some(ProtocolVersion::TLSv1_3) && session.tls13_tickets_received() == 0)
+    {
+        match session.complete_io(&mut socket) {
+            Ok(transferred) => assert_ne!(transferred, (0, 0), "{port} closed the connection without an alert"),
+            Err(error) => return Err(error.downcast().unwrap_or_else(|error: io::Error| panic!("{port}: {error}"))),
+        }
+    }
+    Ok(session.handshake_kind().expect("the handshake is complete"))
+}
+
+/// Checks that each port resumes a session exactly while the client's certificate is valid.
+fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)]) {
+    let mut cases = Vec::new();
+    for (name, port) in ports {
+        for (key, later) in [
+            ("alice.pem", Ok(HandshakeKind::Resumed)),
+            ("brief.pem", Err(Error::AlertReceived(AlertDescription::CertificateExpired))),
+        ] {
+            for (way, client) in clients(authority, key).into_iter().enumerate() {
+                let case = format!("{name} port, {key}, way {way}");
+                assert_eq!(handshake(&client, *port), Ok(HandshakeKind::Full), "{case}");
+                assert_eq!(handshake(&client, *port), Ok(HandshakeKind::Resumed), "{case}");
+                cases.push((case, client, *port, later.clone()));
+            }
+        }
+    }
+    clock.pass_expiry();
+    let mismatches = cases.into_iter().filter_map(|(case, client, port, expected)| {
+        let found = handshake(&client, port);
+        (found != expected).then(|| format!("{case}: {found:?}"))
+    });
+    assert_eq!(mismatches.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn no_port_of_a_member_resumes_with_an_expired_certificate() {
+    let (authority, secure) = (authority(), free_address());
+    let clock = Clock::new(&authority);
+    let lines = member_lines(&authority).into_iter().chain(authority.settings("ssl.", "server"));
+    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| settings.line(&key, value));
+    let settings = settings.line("sslQuorum", true).line("ssl.quorum.hostnameVerification", false);
+    let settings = settings.admin_port().line("admin.portUnification", true).line("admin.needClientAuth", true);
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
+    ensemble.change_settings(1, |settings| {
+        let settings = settings.line("secureClientPort", secure.port()).line("secureClientPortAddress", secure.ip());
+        clock.environment().into_iter().fold(settings, |settings, (key, value)| settings.environment(key, value))
+    });
+    (0..2).for_each(|index| ensemble.spawn(index));
+    assert_eq!(ensemble.wait_for_leader(), 1, "only a leader needs its quorum port");
+    let ports = [
+        ("client", secure),
+        ("admin", ensemble.admin_address(1)),
+        ("election", ensemble.election_address(1)),
+        ("quorum", ensemble.quorum_address(1)),
+    ];
+    check_ports(&authority, &clock, &ports);
+}
+
+#[test]
+fn the_proxy_does_not_resume_with_an_expired_client_certificate() {
+    let (authority, front) = (authority(), free_address());
+    let (clock, server) = (Clock::new(&authority), start(support::server::Settings::new()));
+    let secure = format!("--secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
+    let proxy = clock.proxy(&authority, &format!("--server {} {secure}", server.address()));
+    proxy.wait_until_ready();
+    check_ports(&authority, &clock, &[("proxy", front)]);
+}
+
+/// Members, the proxy and the commands build the configuration of their outgoing connections with the same function.
+#[test]
+fn an_outgoing_connection_does_not_resume_with_an_expired_server() {
+    let authority = authority();
+    let clock = Clock::new(&authority);
+    let (settings, secure) = super::settings(&authority);
+    let _server = start(settings.line("ssl.keyStore.location", authority.path("brief.p12").display()));
+    let proxy = clock.proxy(&authority, &format!("--server {secure} --tls ca.pem --tls-key bob.pem"));
+    proxy.wait_until_ready();
+    let gets_session = || {
+        let mut client = TcpStream::connect(proxy.address()).expect("it listens");
+        client.set_read_timeout(Some(FRAME_LIMIT)).expect("the timeout is not zero");
+        client.write_all(&frame(&Handshake::default().encode())).and_then(|()| client.read_exact(&mut [0; 4])).is_ok()
+    };
+    assert!(gets_session(), "{}", proxy.log());
+    clock.pass_expiry();
+    assert!(!gets_session(), "{}", proxy.log());
+    proxy.wait_for_log("has expired");
+}
