@@ -9,6 +9,7 @@
 //! - [`snapshot`]: writes chunked, checksummed snapshots atomically, and loads the newest readable one.
 //! - [`scrub`]: verifies snapshots and segments on the disk while the log is in use.
 //! - [`register`]: stores a small value that is replaced atomically.
+//! - [`mirrored`]: stores a value of any length twice, in a file that is replaced atomically.
 //! - [`generation`]: replaces one complete state with another.
 //! - [`disk`]: the disk interface. [`os`] implements it with real files, and [`mem`] in memory, with
 //!   fault injection.
@@ -30,6 +31,7 @@ pub mod log;
 #[cfg(test)]
 mod lost_pages;
 pub mod mem;
+pub mod mirrored;
 pub mod os;
 mod prepare;
 pub mod record;

@@ -81,6 +81,7 @@ fn main() {
     );
     write("fuzz_segment", &[segment(), segment()[BATCHES_AT as usize..].to_vec()]);
     write("fuzz_record", &[records()]);
+    write("fuzz_mirrored", &[mirrored_file()]);
     write("fuzz_register", &[register()]);
     write("fuzz_snapshot_file", &[snapshot_file(b"some state"), snapshot_file(&[])]);
     fs::write(home().join("corpus/zoo_cfg.dict"), dictionary()).expect("tests/fuzz/corpus is writable");
@@ -395,6 +396,14 @@ fn append_records(first_seq: u64, mut chain: u32, out: &mut Vec<u8>) -> u32 {
         chain = encode_record(chain, seq, &[payload], &mut out[at..]);
     }
     chain
+}
+
+/// Returns a mirrored file with a short value.
+fn mirrored_file() -> Vec<u8> {
+    let (disk, dir) = (MemDisk::new(), Path::new("/m"));
+    block_on(disk.create_dir(dir)).expect("memory");
+    block_on(storage::mirrored::save(&disk, dir, "file", b"one")).expect("memory");
+    disk.bytes(&dir.join("file")).expect("it was made")
 }
 
 /// Returns a register with a value in each slot.
