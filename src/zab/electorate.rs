@@ -3,6 +3,9 @@
 //! `note` picks up a proposed configuration from a log entry. It takes effect when the entry is committed (`activate`),
 //! and is dropped if the entry is truncated (`truncate`). `on_new_leader` takes one from a leader's NEWLEADER.
 //!
+//! A leader proposes a configuration only after the previous one is committed. Every configuration in a history except
+//! the last is therefore committed, whether or not this member was told so.
+//!
 //! Invariant: a quorum must be a quorum in every configuration that may be in effect, so any two quorums intersect
 //! whether or not the proposal is committed. A configuration's version is the zxid of its entry.
 
@@ -48,18 +51,24 @@ impl Electorate {
         self.voters = self.committed.voters().iter().chain(of_proposed).copied().collect();
     }
 
-    /// Inspects a logged entry. If it contains a configuration, that becomes the proposed one.
+    /// Inspects a logged entry. If it contains a configuration, that becomes the proposed one, and an earlier proposed
+    /// one becomes the committed one.
     pub fn note(&mut self, entry: &[u8]) {
         if let Some(config) = self.reader.and_then(|reader| reader(entry)) {
+            if let Some(earlier) = self.proposed.take_if(|earlier| earlier.version() < config.version()) {
+                self.committed = earlier;
+            }
             self.propose(Some(Arc::new(config)));
         }
     }
 
     /// Takes the configuration from NEWLEADER, which takes effect with the leader's history. A newer proposal in this
-    /// member's log is kept, because the leader did not truncate it and it is part of that history.
+    /// member's log is kept, because the leader did not truncate it and it is part of that history. The older
+    /// configuration is then committed. This member may have received it only inside a snapshot.
     pub fn on_new_leader(&mut self, config: Arc<EnsembleConfig>) {
-        let is_newer = self.proposed.as_ref().is_none_or(|proposed| config.version() > proposed.version());
-        if self.reader.is_some() && is_newer {
+        if self.proposed.as_ref().is_some_and(|proposed| config.version() < proposed.version()) {
+            self.adopt(config);
+        } else if self.reader.is_some() && self.versions().1 != Some(config.version()) {
             self.propose(Some(config));
         }
     }
@@ -177,6 +186,23 @@ mod tests {
         assert!(electorate.activate(Zxid::from_u64(9)));
         assert!(!electorate.is_voter(Sid::new(1)) && electorate.is_voter(Sid::new(2)));
         assert!(!electorate.adopt(config("server.1=a:1:2\nversion=7")), "an older configuration is ignored");
+    }
+
+    #[test]
+    fn a_later_proposal_commits_the_one_before_it() {
+        let first = Electorate::new(config("server.1=a:1:2\nversion=5"), None).with_reader(Some(reader));
+        let mut logged = first.clone();
+        logged.note(b"server.2=b:1:2\nversion=7");
+        logged.note(b"server.3=c:1:2\nversion=9");
+        assert_eq!(logged.versions(), (7, Some(9)));
+        logged.truncate(Zxid::from_u64(8));
+        assert_eq!(logged.versions(), (7, None));
+
+        // The configuration with version 7 was in a snapshot.
+        let mut sent = first;
+        sent.note(b"server.3=c:1:2\nversion=9");
+        sent.on_new_leader(config("server.2=b:1:2\nversion=7"));
+        assert_eq!(sent.versions(), (7, Some(9)));
     }
 
     #[test]

@@ -370,6 +370,8 @@ impl Peer {
     pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
         let PeerMode::Leading(leader) = &mut self.mode else { panic!("only a leader proposes") };
         leader.propose(&mut self.history, zxid, entry, now, out);
+        // The next request of this turn must already see a proposed configuration.
+        self.sync_electorate(now, out);
     }
 
     /// Sends pending proposals to the learners.
