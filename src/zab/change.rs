@@ -1,7 +1,7 @@
 //! Computes the new configuration for a reconfig request.
 //!
 //! [`MembershipChange::apply`] applies the request's three text fields to the current configuration. The result is
-//! always usable: no address is shared, and there are enough voters.
+//! always usable: no address is shared, there are enough voters, and a member can start with it ([`check_loadable`]).
 //!
 //! The leader separately checks that a quorum of the new members is in sync.
 
@@ -13,6 +13,13 @@ use alloc::sync::Arc;
 use ids::Sid;
 
 use crate::config::{EnsembleConfig, MemberSpec};
+
+/// The maximum length of a host in bytes, as in DNS.
+const HOST_LEN_MAX: usize = 255;
+/// The maximum length of a configuration's text in bytes: half of the longest election notification, which contains it.
+const TEXT_LEN_MAX: usize = 256 << 10;
+/// The maximum weight that a configuration file may have.
+const WEIGHT_MAX: u64 = 1 << 40;
 
 /// The fields of a reconfig request, as ZooKeeper clients send them. If `members` is set, the other two are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -39,6 +46,9 @@ pub enum ChangeError {
     /// Two members, or two ports of one, share an address.
     #[error("server {} uses an address twice or shares one with another server", .0.to_u64())]
     Address(Sid),
+    /// A member's line or weight is not allowed in a configuration file. The text describes what is wrong.
+    #[error("server {} {}", .0.to_u64(), .1)]
+    Member(Sid, &'static str),
     /// The new configuration has too few voters.
     #[error("too few voters: the new configuration has {found}, but needs at least {needed}{}", voters_advice(*.found))]
     Voters {
@@ -73,10 +83,7 @@ impl MembershipChange<'_> {
             None => self.apply_incremental(current, version)?,
         };
         check_addresses(&next)?;
-        let found = next.voters().len();
-        if found < voters_min {
-            return Err(ChangeError::Voters { found, needed: voters_min });
-        }
+        check_loadable(&next, voters_min)?;
         Ok(Arc::new(next))
     }
 
@@ -101,6 +108,40 @@ impl MembershipChange<'_> {
         }
         Ok(EnsembleConfig::new(version, members, Default::default(), Default::default()))
     }
+}
+
+/// Checks the rules of a configuration file that the text format does not enforce. A member that saved a list against
+/// these rules could not start again. `voters_min` is as in [`MembershipChange::apply`].
+///
+/// # Errors
+/// The first rule that `config` breaks.
+pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), ChangeError> {
+    let found = config.voters().len();
+    if found < voters_min {
+        return Err(ChangeError::Voters { found, needed: voters_min });
+    }
+    if config.to_text().len() > TEXT_LEN_MAX {
+        return Err(ChangeError::Text("a member list of at most 256 KiB"));
+    }
+    let grouped: BTreeSet<Sid> = config.grouped().collect();
+    for (sid, spec) in config.members() {
+        let problem = match spec.addresses.as_slice() {
+            [address] if address.host.len() > HOST_LEN_MAX => "has a host name of more than 255 bytes",
+            [_] if config.is_hierarchical() && !spec.is_observer && !grouped.contains(sid) => {
+                "is not in a group: with group.N or weight.N lines, every participant must be in one"
+            }
+            [_] => continue,
+            _ => "has several addresses, which is not supported: give it one",
+        };
+        return Err(ChangeError::Member(*sid, problem));
+    }
+    if let Some((sid, _)) = config.weights().iter().find(|(_, weight)| **weight > WEIGHT_MAX) {
+        return Err(ChangeError::Member(*sid, "has a weight above 2^40"));
+    }
+    if !config.verifier().is_quorum(|_| true) {
+        return Err(ChangeError::Text("groups and weights with which the participants form a quorum"));
+    }
+    Ok(())
 }
 
 fn parts(list: Option<&str>) -> impl Iterator<Item = &str> {

@@ -160,6 +160,16 @@ impl EnsembleConfig {
         !self.groups.is_empty() || !self.weights.is_empty()
     }
 
+    /// Returns the servers that are in a group.
+    pub(crate) fn grouped(&self) -> impl Iterator<Item = Sid> {
+        self.groups.values().flatten().copied()
+    }
+
+    /// Returns the weights. There are none with majority quorums.
+    pub(crate) fn weights(&self) -> &BTreeMap<Sid, u64> {
+        &self.weights
+    }
+
     /// Returns the quorum verifier.
     pub fn verifier(&self) -> &QuorumVerifier {
         &self.verifier

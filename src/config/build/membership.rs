@@ -159,7 +159,9 @@ fn check_lines(settings: &mut Settings, listed: &[ServerLine]) {
     for line in listed {
         let member = &line.member;
         if line.has_more_addresses {
-            settings.problems.push(line.remark("has several addresses, which is not supported yet; allowed: one"));
+            settings.problems.push(line.remark(
+                "has several addresses, which is not supported yet; allowed: one, so remove the others from this line",
+            ));
         }
         if !sids.insert(member.sid) {
             settings.problems.push(line.remark("is listed twice, with different spellings of the id"));
