@@ -46,7 +46,7 @@ pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, without_secrets};
 pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
 pub use origin::{ConfigDiagnostic, Origin};
 pub use proxy_protocol::ProxyProtocol;
-pub use rewrite::rewrite;
+pub use rewrite::{ClientPort, rewrite};
 pub use settings::{Define, EffectiveSetting};
 pub use storage::{LogStrategy, Purge, Retention, Scrub, Storage};
 pub use tls::{ClientTls, MemberTls, ReverseDns, Revocation, StoreFileBytes, TlsStores};

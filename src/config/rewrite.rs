@@ -10,6 +10,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use crate::properties;
@@ -17,19 +18,29 @@ use crate::properties;
 /// The key in zoo.cfg that names the list's file.
 const POINTER: &str = "dynamicConfigFile";
 
-/// Saves `text`, a configuration in the format that members exchange, as the server list of the zoo.cfg `file`. Set
-/// `names_client` if this server's line includes its client address. Returns the path of the list. This function
-/// blocks.
+/// Where this server's client port is configured after a [`rewrite`].
+#[derive(Clone, Copy, Debug)]
+pub enum ClientPort {
+    /// In its line of the list.
+    Listed,
+    /// In zoo.cfg. If an earlier list has replaced `clientPort` there, this address and port are written back. Port 0
+    /// means that the server has only a TLS port.
+    Unlisted(Option<IpAddr>, u16),
+}
+
+/// Saves `text`, a configuration in the format that members exchange, as the server list of the zoo.cfg `file`. Returns
+/// the path of the list. This function blocks.
 ///
 /// # Errors
 /// If a file cannot be read or written. The previous configuration then remains in effect.
-pub fn rewrite(file: &Path, text: &str, names_client: bool) -> io::Result<PathBuf> {
+pub fn rewrite(file: &Path, text: &str, client: ClientPort) -> io::Result<PathBuf> {
     let (members, version) = text.rsplit_once("version=").ok_or(io::ErrorKind::InvalidInput)?;
     let mut members: Vec<&str> = members.lines().collect();
     members.sort_unstable();
     let list = with_suffix(file, &format!(".dynamic.{version}"));
     replace(&list, members.join("\n").as_bytes())?;
     let old = fs::read(file)?;
+    let names_client = matches!(client, ClientPort::Listed);
     let is_elsewhere = |key: &str| {
         let is_member = ["server.", "group.", "weight."].iter().any(|prefix| key.starts_with(prefix));
         is_member
@@ -39,6 +50,16 @@ pub fn rewrite(file: &Path, text: &str, names_client: bool) -> io::Result<PathBu
     let mut new = properties::without(&old, is_elsewhere).map_err(io::Error::other)?;
     if !new.is_empty() && !new.ends_with(b"\n") {
         new.push(b'\n');
+    }
+    let properties = properties::parse(&new).map_err(io::Error::other)?;
+    let lacks = |key: &str| properties.iter().all(|property| property.key != key);
+    if let ClientPort::Unlisted(address, port @ 1..) = client
+        && lacks("clientPort")
+    {
+        writeln!(new, "clientPort={port}")?;
+        if let Some(address) = address.filter(|_| lacks("clientPortAddress")) {
+            writeln!(new, "clientPortAddress={address}")?;
+        }
     }
     writeln!(new, "{POINTER}={}", escape(&list.to_string_lossy()))?;
     if new != old {
@@ -85,7 +106,7 @@ mod tests {
         let old =
             "# ours\ntickTime=2000\nserver.10=c:1:2\nclientPort=3\npeerType=participant\nserver.2 = \\\n  b:1:2\n!end";
         fs::write(&file, old).unwrap();
-        let list = rewrite(&file, LIST, true).unwrap();
+        let list = rewrite(&file, LIST, ClientPort::Listed).unwrap();
         assert_eq!(list, dir.path().join("zoo.cfg.dynamic.100000007"));
         let expected = "server.10=c:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3";
         assert_eq!(fs::read_to_string(&list).unwrap(), expected);
@@ -94,7 +115,7 @@ mod tests {
         assert_eq!(fs::read_to_string(dir.path().join("zoo.cfg.bak")).unwrap(), old);
 
         let later = LIST.replace("7", "8");
-        rewrite(&file, &later, true).unwrap();
+        rewrite(&file, &later, ClientPort::Listed).unwrap();
         assert!(fs::read_to_string(&file).unwrap().ends_with(".dynamic.100000008\n"));
         assert!(list.exists(), "older lists are kept");
         assert_eq!(
@@ -114,7 +135,7 @@ mod tests {
         let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=2\nreconfigEnabled=true\nclientPort=9", data.display());
         fs::write(&file, format!("{text}\nserver.10=c:1:2\nserver.2=b:1:2\n")).unwrap();
         let voters = LIST.replace("observer", "participant");
-        rewrite(&file, &voters, true).unwrap();
+        rewrite(&file, &voters, ClientPort::Listed).unwrap();
         let loaded = crate::load(Some(&file), &[]).unwrap();
         assert_eq!(loaded.config.local.client_port, 3);
         let membership = loaded.config.membership.unwrap();
@@ -125,7 +146,7 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_written_leaves_the_old_one() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(rewrite(&dir.path().join("none.cfg"), LIST, true).is_err());
-        assert!(rewrite(&dir.path().join("zoo.cfg"), "nonsense", true).is_err());
+        assert!(rewrite(&dir.path().join("none.cfg"), LIST, ClientPort::Listed).is_err());
+        assert!(rewrite(&dir.path().join("zoo.cfg"), "nonsense", ClientPort::Listed).is_err());
     }
 }

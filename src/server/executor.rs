@@ -142,19 +142,27 @@ impl ExecutorState {
         let Recovery { mut tree, epochs, keeper, cost } =
             recovery::recover_or_heal(config, &self.paths, strategy).await?;
         let epochs = founder::take_marker(config, &keeper, epochs).await?;
+        let mut committed = None;
+        if config.membership.is_some() && config.ensemble.reconfig_enabled {
+            committed = keeper.committed_members().await?;
+        } else {
+            keeper.remove_members().await?;
+        }
         if keeper.is_damaged() {
             self.common.shared.set_damaged(true);
+            // An edit is recorded at a later start, when it is known which lists the data has.
+            committed = member_list::unless_replaced(config, committed);
         } else {
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
-            let superseded = member_list::apply_edits(config, &self.paths, &mut tree)?;
+            let superseded = member_list::apply_edits(config, &self.paths, &mut tree, &mut committed)?;
             self.common.shared.superseded_config.store(superseded, Ordering::Relaxed);
         }
         let record_len_max = keeper.log().log().options().record_len_max;
         let (tree, snapshot_dir) = (Arc::new(tree), keeper.paths().snapshots());
         for delivery in ends.deliveries {
-            let (tree, snapshot_dir) = (Arc::clone(&tree), snapshot_dir.clone());
+            let (tree, snapshot_dir, committed_members) = (Arc::clone(&tree), snapshot_dir.clone(), committed.clone());
             // The receiving executor may have stopped already.
-            drop(delivery.send(RecoveredData { tree, epochs, snapshot_dir, record_len_max, cost }));
+            drop(delivery.send(RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost }));
         }
         drop(tree);
         let (log, ended) = (Rc::clone(keeper.log()), Rc::new(Notify::default()));

@@ -6,36 +6,48 @@
 //! the server records two lists in its data directory: the last one without a version, which an operator wrote, and the
 //! last one with a version, which it saved itself. A list is an edit if it differs from the record of the same version.
 //!
+//! The data has up to two lists: the committed one (`log::member_store::members`), and the last one in the tree, which
+//! may only have been proposed. An edit replaces both.
+//!
 //! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
 //! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use config::{Config, Membership};
+use config::{ClientPort, Config, Membership};
 use ids::Zxid;
 use tree::tree::Tree;
+use zab::change::check_loadable;
 use zab::config::EnsembleConfig;
 
 use crate::error::RunError;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::replica::member::config_in_tree;
 
-/// Records the configured list, and removes the list from `tree` if an edit has replaced it. Returns the version of the
-/// removed list, or 0. This function blocks.
+/// Records the configured list, and removes `committed` and the list in `tree` if an edit has replaced them. Returns
+/// the version of the newest removed list, or 0. This function blocks.
 ///
 /// # Errors
 /// An edit could not be recorded. It would then replace later lists too.
-pub fn apply_edits(config: &Config, paths: &DataPaths, tree: &mut Tree) -> Result<u64, RunError> {
+pub fn apply_edits(
+    config: &Config,
+    paths: &DataPaths,
+    tree: &mut Tree,
+    committed: &mut Option<Arc<EnsembleConfig>>,
+) -> Result<u64, RunError> {
     let Some(membership) = config.membership.as_ref().filter(|_| config.ensemble.reconfig_enabled) else {
         return Ok(0);
     };
     let configured = parse(membership);
-    let is_newer = |stored: &EnsembleConfig| stored.version() > configured.version();
-    let stored = config_in_tree(tree).filter(|stored| is_newer(stored) && !stored.is_same_membership(&configured));
-    let stored = stored.map(|stored| stored.version());
-    let replaced = stored.filter(|stored| replaces(membership, paths, *stored));
+    let last = config_in_tree(tree);
+    let newer = committed.iter().chain(&last).filter(|list| list.version() > configured.version());
+    let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
+    let versions = newer.map(|list| list.version()).filter(|_| differs);
+    let (stored, replaced) =
+        (versions.clone().max(), versions.filter(|version| replaces(membership, paths, *version)).max());
     if let Err(error) = record(paths, configured.clone(), replaced.unwrap_or(0)) {
         let problem =
             format!("cannot record the member list in {}: {error}", file(paths, configured.version()).display());
@@ -48,7 +60,10 @@ pub fn apply_edits(config: &Config, paths: &DataPaths, tree: &mut Tree) -> Resul
     if let Some(replaced) = replaced {
         let stored = Zxid::from_u64(replaced);
         tracing::warn!(%stored, "the configured member list was edited: using it instead of the list in the data");
-        tree.set_config("", Zxid::ZERO, 0);
+        committed.take_if(|list| list.version() <= replaced);
+        if last.is_some_and(|list| list.version() <= replaced) {
+            tree.set_config("", Zxid::ZERO, 0);
+        }
     } else if let Some(stored) = stored {
         tracing::warn!(
             "the data has a newer member list than the configuration, and no edit was detected: using the list in the data. To \
@@ -57,6 +72,51 @@ pub fn apply_edits(config: &Config, paths: &DataPaths, tree: &mut Tree) -> Resul
         );
     }
     Ok(replaced.unwrap_or(0))
+}
+
+/// Returns `list`, which is from the data, if it is newer than the configured one and no edit has replaced it.
+pub fn unless_replaced(config: &Config, list: Option<Arc<EnsembleConfig>>) -> Option<Arc<EnsembleConfig>> {
+    let membership = config.membership.as_ref().filter(|_| config.ensemble.reconfig_enabled)?;
+    let paths = DataPaths::new(config);
+    list.filter(|list| list.version() > membership.version && !replaces(membership, &paths, list.version()))
+}
+
+/// Returns the committed list with which a member starts, given the one in its data.
+pub fn in_effect(
+    config: &Config,
+    membership: &Membership,
+    committed: Option<Arc<EnsembleConfig>>,
+) -> Arc<EnsembleConfig> {
+    unless_replaced(config, committed).unwrap_or_else(|| Arc::new(parse(membership)))
+}
+
+/// Returns the minimum number of voters. With standalone mode enabled, a single one would restart as a standalone server.
+pub fn voters_min(membership: &Membership) -> usize {
+    if membership.standalone_enabled { 2 } else { 1 }
+}
+
+/// Records `list`, and saves it in the configuration `file`. Returns the path of the list. This function blocks.
+///
+/// # Errors
+/// A file cannot be written, or the member could not start with the list, which a ZooKeeper leader may have accepted.
+/// The configuration is then unchanged.
+pub fn save(
+    config: &Config,
+    membership: &Membership,
+    file: &Path,
+    list: EnsembleConfig,
+    names_client: bool,
+) -> io::Result<PathBuf> {
+    check_loadable(&list, voters_min(membership)).map_err(io::Error::other)?;
+    let text = list.to_text();
+    if let Err(error) = record(&DataPaths::new(config), list, 0) {
+        tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
+    }
+    let client = match names_client {
+        true => ClientPort::Listed,
+        false => ClientPort::Unlisted(config.local.client_addresses.first().copied(), config.local.client_port),
+    };
+    config::rewrite(file, &text, client)
 }
 
 /// Returns whether the configured list is an edit that replaces the list with version `stored` in the data.
@@ -72,7 +132,7 @@ pub fn replaces(membership: &Membership, paths: &DataPaths, stored: u64) -> bool
 ///
 /// # Errors
 /// The record could not be read or written. It is then unchanged.
-pub fn record(paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
+fn record(paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
     let is_current = |old: &Record| old.list.version() == list.version() && old.list.is_same_membership(&list);
     match Record::read(paths, list.version())? {
         Some(old) if is_current(&old) => Ok(()),
@@ -146,7 +206,10 @@ mod tests {
         fs::create_dir_all(&paths.base).unwrap();
         let mut tree = Tree::new(7, tree::tree::TreeOptions::default());
         tree.set_config(&format!("{THREE}\nversion=9"), Zxid::from_u64(9), 0);
-        apply_edits(&config, &paths, &mut tree).unwrap() == 9
+        let mut committed = Some(Arc::new(EnsembleConfig::parse(THREE).unwrap().with_version(7)));
+        let is_used = apply_edits(&config, &paths, &mut tree, &mut committed).unwrap() == 9;
+        assert_eq!(committed.is_none(), is_used, "an edit replaces both lists");
+        is_used
     }
 
     #[test]

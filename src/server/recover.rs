@@ -92,8 +92,8 @@ pub async fn recover(
         Decision::DryRun => return Ok(None),
         Decision::Declined(reason) => return Err(refused(reason)),
     }
-    // The version of a later member list is a zxid, and must be above that of the configured one.
-    let used = Zxid::from_u64(membership.version).epoch().max(survivor.last.epoch());
+    // The version of a later member list is a zxid, and must be above that of the committed one.
+    let used = Zxid::from_u64(survivor.electorate.committed().version()).epoch().max(survivor.last.epoch());
     save(config, &survivor, epochs.recovered(used, random::bits() as u32)).await?;
     Ok(outcome(survivor.epochs(), false))
 }

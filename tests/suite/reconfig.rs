@@ -1,5 +1,8 @@
 //! The `reconfig` command against three members: its dry runs, its changes, and its error messages.
 
+mod loadable;
+mod stale;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -8,11 +11,45 @@ use std::time::Duration;
 use support::command::{Finished, run};
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
+use support::wire::{Writer, frame, opcode};
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+
+/// Returns settings with which any client may change the members, and only a killed leader is replaced.
+fn dynamic() -> Settings {
+    let settings = Settings::new().line("reconfigEnabled", true).property("zookeeper.skipACL", "yes");
+    settings.line("syncLimit", 120).line("ringkeeper.suspectAfterMs", 20_000)
+}
+
+/// Encodes the body of a reconfig request that applies to any version.
+fn change(joining: Option<&str>, leaving: Option<&str>, members: Option<&str>) -> Vec<u8> {
+    let texts = [joining, leaving, members].into_iter();
+    texts.fold(Writer::new(), |writer, text| writer.buffer(text.map(str::as_bytes))).long(-1).done()
+}
+
+/// Returns the `server.N` lines that a member serves in `/zookeeper/config`.
+fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
+    let (data, _) = ensemble.session(index).get("/zookeeper/config", false).expect("it is world-readable");
+    let text = String::from_utf8(data.expect("it has data")).expect("it is text");
+    text.lines().filter(|line| line.starts_with("server.")).map(str::to_owned).collect()
+}
+
+/// The leader used to accept both, and to compute the second list without the first change.
+#[test]
+fn of_two_changes_that_arrive_together_the_second_is_refused() {
+    const RECONFIG_IN_PROGRESS: i32 = -14;
+    let ensemble = Ensemble::start(&[(); 3].map(|()| crate::under_test()), dynamic());
+    let mut session = ensemble.session(ensemble.wait_for_leader());
+    let requests = [0, 1].map(|index| {
+        let body = change(Some(&ensemble.line(index)), None, None);
+        frame(&Writer::new().int(index as i32 + 1).int(opcode::RECONFIG).raw(&body).done())
+    });
+    session.connection().send(&requests.concat());
+    assert_eq!([(); 2].map(|()| session.receive_reply().expect("it answers").err), [0, RECONFIG_IN_PROGRESS]);
+}
 
 /// Runs `reconfig` directly against the leader. Members on one host share no client port, so the command could not find
 /// the leader itself.

@@ -12,6 +12,7 @@ use zab::settings::ZabLimits;
 
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
+use crate::member_list;
 use crate::process::signals::Stop;
 use crate::replica::member::MemberParts;
 
@@ -24,6 +25,7 @@ pub fn parts(
     config: &Config,
     membership: &Membership,
     epochs: Epochs,
+    committed: Option<Arc<EnsembleConfig>>,
     link: Outlet<ToLink>,
     stop: Stop,
 ) -> MemberParts {
@@ -33,9 +35,9 @@ pub fn parts(
     MemberParts {
         me: membership.my_id,
         config: Arc::new(members),
+        committed,
         is_dynamic,
-        // With standalone mode enabled, a single remaining voter would restart as a standalone server.
-        voters_min: if membership.standalone_enabled { 2 } else { 1 },
+        voters_min: member_list::voters_min(membership),
         election: ElectionSettings {
             takes_newer_config: is_dynamic,
             resend_min_ms: i64::from(membership.election.notification_min_ms),

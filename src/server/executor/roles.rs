@@ -13,6 +13,7 @@ use runtime::blocking::ThreadPool;
 use runtime::sleep;
 use tree::session::SessionTracker;
 use tree::tree::Tree;
+use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
 use super::shutdown::DRAIN_PAUSE;
@@ -51,7 +52,7 @@ impl ExecutorState {
         replica: Option<ReplicaEnds>,
         relief: Rc<Notify>,
     ) -> Result<(), RunError> {
-        let RecoveredData { tree, epochs, snapshot_dir, record_len_max, cost } = loaded;
+        let RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost } = loaded;
         let tree = Rc::new(RefCell::new(own_tree(tree, replica.is_some()).await));
         let now = Now::read();
         let ExecutorContext { config, layout, shared, serve_cores, .. } = self.common.clone();
@@ -75,7 +76,7 @@ impl ExecutorState {
                 first_session: self.first_session(now),
                 tick_ms: settings.tick_time_ms,
                 snapshot_dir,
-                member: links.and_then(|links| self.member(epochs, links)),
+                member: links.and_then(|links| self.member(epochs, committed_members, links)),
             };
             let mut replica = Replica::new(parts, now.monotonic);
             record_recovery_cost(cost, &mut replica.metrics);
@@ -114,10 +115,15 @@ impl ExecutorState {
         }
     }
 
-    fn member(&self, epochs: Epochs, links: Outlet<ToLink>) -> Option<MemberParts> {
+    fn member(
+        &self,
+        epochs: Epochs,
+        committed: Option<Arc<EnsembleConfig>>,
+        links: Outlet<ToLink>,
+    ) -> Option<MemberParts> {
         let config = &self.common.config;
         let membership = config.membership.as_ref()?;
-        Some(member::parts(config, membership, epochs, links, self.common.stop.clone()))
+        Some(member::parts(config, membership, epochs, committed, links, self.common.stop.clone()))
     }
 
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.

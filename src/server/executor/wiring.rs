@@ -11,6 +11,7 @@ use std::sync::Arc;
 use futures_channel::oneshot;
 use tree::tree::Tree;
 use tuning::{Plan, Role};
+use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
 use crate::link::messages::{FromLink, ToLink};
@@ -49,6 +50,8 @@ pub struct RecoveredData {
     pub tree: Arc<Tree>,
     /// The epochs recovered from disk.
     pub epochs: Epochs,
+    /// The newest member list that the data shows to be committed, unless an edit has replaced it.
+    pub committed_members: Option<Arc<EnsembleConfig>>,
     /// The snapshot directory.
     pub snapshot_dir: PathBuf,
     /// The maximum length of a log entry in bytes.

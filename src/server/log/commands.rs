@@ -3,13 +3,16 @@
 //! Each `ToLog` command is passed to the `MemberStore`, and its result is returned as a `FromLog` report. Commands run
 //! one at a time and in order, except for reads, each of which runs as a separate task.
 
+use std::io::ErrorKind;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use storage::{Disk, Wait};
+use zab::config::EnsembleConfig;
 
 use super::member_store::MemberStoreError;
-use super::{LogTasks, Runtime};
+use super::{LogTasks, NO_SPACE_PAUSE, Runtime};
 use crate::mailbox::messages::{FromLog, ToLog};
 
 impl<D: Disk + 'static, R: Runtime> LogTasks<D, R>
@@ -32,6 +35,7 @@ where
                 }
                 self.report(FromLog::Saved { snapshot_dir });
             }
+            ToLog::SaveMembers { list, is_required } => self.save_members(&list, is_required).await?,
             ToLog::Truncate { last, reload } => {
                 self.sync_and_report().await?;
                 let cut = keeper.truncate(last, reload).await?;
@@ -67,6 +71,26 @@ where
             ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::End => {
                 unreachable!("the caller handles these")
             }
+        }
+        Ok(())
+    }
+
+    /// Stores the committed member list. A full disk delays a required save, and skips any other.
+    async fn save_members(&self, list: &Arc<EnsembleConfig>, is_required: bool) -> Result<(), MemberStoreError> {
+        let mut is_logged = false;
+        while let Err(source) = self.keeper.save_members(list).await {
+            let path = self.keeper.paths().committed_members();
+            if !matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+                return Err(MemberStoreError::Members { path, source });
+            }
+            if !std::mem::replace(&mut is_logged, true) {
+                let effect = if is_required { "the log waits" } else { "the next change of members will wait" };
+                tracing::error!("cannot save the member list in {}: {source}; {effect} for free space", path.display());
+            }
+            if !is_required {
+                break;
+            }
+            self.runtime.sleep(NO_SPACE_PAUSE).await;
         }
         Ok(())
     }

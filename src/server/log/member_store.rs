@@ -13,6 +13,7 @@
 //! access locks the mutexes of `ServerLog`.
 
 mod damaged;
+mod members;
 mod reached;
 mod reading;
 mod stage;
@@ -38,9 +39,11 @@ use super::recovery::identity::IdentityFile;
 use super::server_log::ServerLog;
 use crate::error::RunError;
 use crate::task::mutex::{Mutex, MutexGuard};
+use members::KnownLists;
 use reading::Readers;
 use stage::Staged;
 
+pub(super) use members::peek_members;
 pub use reading::BACKUP_LINK;
 pub use truncate::Truncation;
 
@@ -58,6 +61,7 @@ pub struct MemberStore<D: Disk> {
     register: RefCell<Option<Rc<Register<D>>>>,
     record: Cell<EpochRecord>,
     is_damaged: Cell<bool>,
+    lists: RefCell<KnownLists>,
     /// Where the end of the log is recorded.
     identity: RefCell<Option<IdentityFile<D>>>,
     /// Held while `identity` is written, and during a truncation.
@@ -83,6 +87,14 @@ pub enum MemberStoreError {
     /// Saving the register failed, so it is unknown which epochs are durable.
     #[error(transparent)]
     Register(RegisterError),
+    /// Saving the committed member list failed, so it is unknown which list is durable.
+    #[error("cannot save the member list in {path}")]
+    Members {
+        /// The file.
+        path: PathBuf,
+        /// The error from the operating system.
+        source: io::Error,
+    },
     /// The state on disk could not be loaded again.
     #[error("cannot reload the state from disk: {0}")]
     Reload(#[source] RunError),
@@ -126,7 +138,7 @@ where
             }
         }
         let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
-        let (tree, log, cost) = generation::read(&disk, &paths, &recipe).await?;
+        let (tree, log, cost, logged_members) = generation::read(&disk, &paths, &recipe).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
         let keeper = MemberStore {
             disk,
@@ -136,6 +148,7 @@ where
             register: RefCell::new(register.map(Rc::new)),
             record: Cell::new(record),
             is_damaged: Cell::new(false),
+            lists: RefCell::new(KnownLists::new(logged_members)),
             identity: RefCell::default(),
             recording: Mutex::default(),
             staged: RefCell::default(),
@@ -218,7 +231,7 @@ where
         let _preparing = self.log.stop_preparing().await;
         self.readers.clear();
         let paths = self.paths();
-        let (tree, log, _) =
+        let (tree, log, ..) =
             generation::read(&self.disk, &paths, &self.options).await.map_err(MemberStoreError::Reload)?;
         self.switch(Rc::new(log), &pass);
         Ok(tree)

@@ -23,6 +23,7 @@ use tree::code::Code;
 use tree::node_hashes::NodeHashes;
 use tree::tree::Tree;
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
+use zab::config::EnsembleConfig;
 use zab::message::LinkId;
 use zab::outbox::Epochs;
 use zab::sync::LogLookup;
@@ -359,6 +360,13 @@ pub enum ToLog {
         epochs: Epochs,
         /// Whether the snapshot and log written since `BeginState` replace the current ones.
         adopt: bool,
+    },
+    /// Store the committed member list, before any later message is handled. There is no answer.
+    SaveMembers {
+        /// The list.
+        list: Arc<EnsembleConfig>,
+        /// Whether a later list may follow. On a full disk, the log then waits for space instead of skipping the save.
+        is_required: bool,
     },
     /// Truncate the log after `last`, and remove all later snapshots. All earlier entries are durable. Answered with
     /// `Truncated`.

@@ -24,7 +24,6 @@ use super::member::Member;
 use super::snapshots::{self, SnapshotControl, WriteError};
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
-use crate::log::recovery::data_paths::DataPaths;
 use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::member_list;
 use crate::metrics::Summary;
@@ -116,8 +115,8 @@ impl Housekeeping {
         }
     }
 
-    /// Saves each new ensemble configuration for the next start. If the member restarts before that, it starts with the
-    /// old configuration and learns the new one from its peers.
+    /// Saves each new ensemble configuration for the next start. If that fails or the member restarts first, the list that
+    /// is stored with the data applies.
     ///
     /// A server that has not been added yet keeps its own list, because it could not start with one that lacks it.
     async fn save_config_changes(self: Rc<Self>) {
@@ -134,18 +133,13 @@ impl Housekeeping {
             if !has_joined {
                 continue;
             }
-            let (path, paths) = (file.clone(), DataPaths::new(&self.config()));
-            let save = move || {
-                if let Err(error) = member_list::record(&paths, list, 0) {
-                    tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
-                }
-                config::rewrite(&path, &text, names_client)
-            };
+            let (config, membership, path) = (self.config(), membership.clone(), file.clone());
+            let save = move || member_list::save(&config, &membership, &path, list, names_client);
             let written = pool.run(save).await;
             match written.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
                 Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
                 Err(error) => {
-                    tracing::error!(file = %file.display(), "cannot save the new member list: {error}");
+                    tracing::error!(file = %file.display(), "cannot save the new member list: {error}; the list in the data applies at the next start");
                 }
             }
         }

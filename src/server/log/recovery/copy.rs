@@ -11,14 +11,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use config::Config;
+use config::{Config, Membership};
 use ids::Zxid;
 use storage::OsDisk;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
+use zab::config::EnsembleConfig;
 
 use super::data_paths::{DataPaths, is_same_dir};
 use super::identity::Identity;
+use crate::log::member_store::peek_members;
 use crate::member_list;
 use crate::replica::member::config_in_tree;
 
@@ -85,7 +87,10 @@ pub fn clear_members(tree: &mut Tree) {
 
 /// Returns the member list stored in `tree` if it has no address in common with the configured one.
 pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
-    let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
+    text_if_disjoint(config.membership.as_ref()?, &*config_in_tree(tree)?)
+}
+
+fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<String> {
     let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
     // Every member may list itself as 0.0.0.0, so ignore wildcards as long as there are other addresses to compare.
     let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
@@ -103,6 +108,16 @@ pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
 /// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take effect.
 /// So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
 pub fn members_to_dial(config: &Config, tree: &Tree) -> Option<String> {
+    members_in_tree_to_dial(config, tree).or_else(|| {
+        // The tree has no list before the first snapshot or reconfiguration.
+        let (membership, stored) = (config.membership.as_ref()?, peek_members(&OsDisk::new(), &DataPaths::new(config)));
+        let stored =
+            member_list::unless_replaced(config, stored).filter(|list| list.member(membership.my_id).is_some())?;
+        text_if_disjoint(membership, &stored)
+    })
+}
+
+fn members_in_tree_to_dial(config: &Config, tree: &Tree) -> Option<String> {
     let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
     let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
     let paths = DataPaths::new(config);

@@ -3,11 +3,12 @@
 use config::Config;
 use rustix::io::Errno;
 use storage::{OpenError, OsDisk, SnapshotError};
-use zab::config::EnsembleConfig;
 
 use super::data_paths::DataPaths;
 use super::epochs;
 use crate::error::RunError;
+use crate::log::member_store::peek_members;
+use crate::member_list;
 
 /// Describes the damaged or missing files that `error` reports, without the error's advice on repairing them. Returns
 /// `None` for errors that need an operator, such as wrong permissions or a newer format.
@@ -39,7 +40,7 @@ fn describe_snapshots(error: &SnapshotError) -> Option<String> {
 /// Returns whether other members have this server's data, and can elect a leader without it.
 pub fn can_heal(config: &Config, paths: &DataPaths) -> bool {
     let Some(membership) = &config.membership else { return false };
-    let members = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
+    let members = member_list::in_effect(config, membership, peek_members(&OsDisk::new(), paths));
     // Data that comes from a standalone server or a restore exists nowhere else until a leader has sent it to others.
     let is_replicated = epochs::peek(&OsDisk::new(), paths)
         .is_some_and(|epochs| epochs.current.to_u32() > 0 && epochs.seed().is_none());

@@ -1,6 +1,7 @@
 //! The locations of a server's files, for each generation.
 //!
 //! ```text
+//! <base>/committed-members          the member list in effect; only with reconfigEnabled
 //! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
 //! <base>/identity                   which member owns the data, and which log belongs to it
 //! <base>/member-list[.saved]        the configured member lists, to detect edits; only with reconfigEnabled
@@ -22,6 +23,9 @@ use storage::generation_dir;
 
 /// The generation of the empty state that a damaged member runs on. The register never names it.
 pub const EMPTY_GENERATION: u64 = u64::MAX;
+
+/// The name of the file that stores the committed member list.
+pub(crate) const COMMITTED_MEMBERS: &str = "committed-members";
 
 /// The paths of one generation. They are under ZooKeeper's `version-2`, in a subdirectory that ZooKeeper ignores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,6 +92,11 @@ impl DataPaths {
     /// Returns the register file with the epochs and the generation number. All generations share it.
     pub fn register(&self) -> PathBuf {
         self.base.join("epochs")
+    }
+
+    /// Returns the file that stores the committed member list. All generations share it.
+    pub(crate) fn committed_members(&self) -> PathBuf {
+        self.base.join(COMMITTED_MEMBERS)
     }
 
     /// Returns the file that records the configured member list.

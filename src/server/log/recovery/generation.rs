@@ -1,12 +1,14 @@
 //! Loads one generation: reads the newest readable snapshot, then replays and opens the log after it.
 
 use std::error;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::Config;
 use output::cause::with_cause;
 use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
 use tree::tree::{Tree, TreeOptions};
+use zab::config::EnsembleConfig;
 
 use super::data_paths::DataPaths;
 use super::read_ahead::LoadThreads;
@@ -63,7 +65,7 @@ impl StoreOptions {
     }
 }
 
-/// Loads one generation and opens its log.
+/// Loads one generation and opens its log. Also returns the last member list that the log shows to be committed.
 ///
 /// # Errors
 /// If no tree can be built from it.
@@ -71,7 +73,7 @@ pub async fn read<D: Disk>(
     disk: &D,
     paths: &DataPaths,
     recipe: &StoreOptions,
-) -> Result<(Tree, Log<D>, RecoveryStats), RunError>
+) -> Result<(Tree, Log<D>, RecoveryStats, Option<Arc<EnsembleConfig>>), RunError>
 where
     D::Map: Send,
 {
@@ -98,13 +100,13 @@ where
         None => Tree::new(seed, options),
     };
     let (snapshot_took, started) = (began.elapsed(), Instant::now());
-    let (log, recovered) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
+    let (log, recovered, members) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
     }
     let cost =
         RecoveryStats { took: began.elapsed(), snapshot_took, log_took: started.elapsed(), records: recovered.records };
-    Ok((tree, log, cost))
+    Ok((tree, log, cost, members))
 }
 
 async fn open_log<D: Disk>(
@@ -112,19 +114,20 @@ async fn open_log<D: Disk>(
     options: LogOptions,
     threads: LoadThreads,
     tree: &mut Tree,
-) -> Result<(Log<D>, storage::Recovered), RunError>
+) -> Result<(Log<D>, storage::Recovered, Option<Arc<EnsembleConfig>>), RunError>
 where
     D::Map: Send,
 {
     let from = tree.last_zxid().to_u64();
     let mut progress = Progress::new("reading the log");
-    let mut mismatches = 0;
+    let mut replayed = replay::Replayed::default();
     let read = |reader| {
         let (exam, found) = replay::replay(reader, tree, threads, |done, total| progress.at(done, total))?;
-        mismatches = found;
+        replayed = found;
         Ok(exam)
     };
     let opened = Log::open_by(disk.clone(), options, from, read).await;
+    let replay::Replayed { mismatches, committed_members } = replayed;
     if mismatches > 0 {
         tracing::error!(
             mismatches,
@@ -132,7 +135,8 @@ where
              them"
         );
     }
-    opened.map_err(|error| RunError::Recovery(error.into()))
+    let (log, recovered) = opened.map_err(|error| RunError::Recovery(error.into()))?;
+    Ok((log, recovered, committed_members))
 }
 
 fn log_options(config: &Config) -> LogOptions {

@@ -3,15 +3,28 @@
 //!
 //! `replay` reads a log that is being opened at startup, and `catch_up` reads one that is already open.
 
+use std::sync::Arc;
+
 use ids::Zxid;
 use proto::error::DecodeError;
 use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
 use tree::effects::Effects;
 use tree::node_hashes::{NodeHasher, NodeHashes};
 use tree::tree::Tree;
-use tree::txn::Txn;
+use tree::txn::{Txn, TxnOp};
+use zab::config::EnsembleConfig;
 
 use super::read_ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
+use crate::replica::member::config_in_tree;
+
+/// What a replay found besides the tree.
+#[derive(Debug, Default)]
+pub struct Replayed {
+    /// The number of transactions whose digest differs from the tree's.
+    pub mismatches: u64,
+    /// The member list before the last reconfiguration. It was committed, or the leader would not have proposed another.
+    pub committed_members: Option<Arc<EnsembleConfig>>,
+}
 
 /// Decoded transactions in order.
 #[derive(Default)]
@@ -46,12 +59,12 @@ impl Batch {
 struct Applier<'t> {
     tree: &'t mut Tree,
     effects: Effects,
-    mismatches: u64,
+    found: Replayed,
 }
 
 impl<'t> Applier<'t> {
     fn new(tree: &'t mut Tree) -> Applier<'t> {
-        Applier { tree, effects: Effects::without_changes(), mismatches: 0 }
+        Applier { tree, effects: Effects::without_changes(), found: Replayed::default() }
     }
 
     fn apply(&mut self, batch: &mut Batch) {
@@ -59,15 +72,17 @@ impl<'t> Applier<'t> {
         self.tree.warm_up(txns.iter().filter_map(|(_, hashes)| *hashes));
         for (txn, hashes) in txns {
             txn.op.adopt_large_data();
+            if matches!(txn.op, TxnOp::Reconfig(_)) {
+                self.found.committed_members = config_in_tree(self.tree);
+            }
             self.tree.apply_hashed(txn, *hashes, &mut self.effects);
-            self.mismatches += u64::from(self.effects.digest_mismatch().is_some());
+            self.found.mismatches += u64::from(self.effects.digest_mismatch().is_some());
             self.effects.clear();
         }
     }
 }
 
-/// Applies the transactions from `reader` to `tree`. Also returns the number of transactions whose digest differs from
-/// the tree's.
+/// Applies the transactions from `reader` to `tree`.
 ///
 /// # Errors
 /// If the log cannot be read, or contains an entry that is not a valid transaction.
@@ -76,7 +91,7 @@ pub fn replay<M: DiskMap + Send>(
     tree: &mut Tree,
     threads: LoadThreads,
     progress: impl FnMut(u64, u64) + Send,
-) -> Result<(LogScan, u64), OpenError> {
+) -> Result<(LogScan, Replayed), OpenError> {
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
     let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
@@ -85,7 +100,7 @@ pub fn replay<M: DiskMap + Send>(
         path: "the log".into(),
         source,
     })??;
-    Ok((exam, applier.mismatches))
+    Ok((exam, applier.found))
 }
 
 /// Why an open log cannot be replayed into a tree.

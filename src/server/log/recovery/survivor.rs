@@ -3,14 +3,10 @@
 //! Invariant: only the epochs register is changed, with a single write. A crash leaves either the old epochs and
 //! ensemble id, or the new ones.
 
-use std::sync::Arc;
-
 use config::{Config, Membership};
 use ids::Zxid;
 use output::cause::with_cause;
 use storage::{DirLock, OsDisk};
-use tree::tree::Tree;
-use zab::config::EnsembleConfig;
 use zab::electorate::Electorate;
 use zab::outbox::Epochs;
 
@@ -60,7 +56,9 @@ impl Survivor {
         if let Some(members) = copy::members_to_dial(config, &tree) {
             return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
         }
-        let electorate = electorate(config, membership, &tree);
+        let committed = if config.ensemble.reconfig_enabled { store.committed_members().await? } else { None };
+        let last = member_list::unless_replaced(config, config_in_tree(&tree));
+        let electorate = Electorate::new(member_list::in_effect(config, membership, committed), last);
         Ok(Survivor { last: tree.last_zxid(), nodes: tree.node_count(), electorate, store, _locks: locks })
     }
 
@@ -77,16 +75,6 @@ impl Survivor {
         let saved = self.store.save(epochs, false).await.map(drop);
         saved.map_err(|error| RunError::DataDirectory(format!("{}; run the command again", with_cause(&error)).into()))
     }
-}
-
-/// Returns the configured member list, together with a newer one in the data unless an edit has replaced that.
-fn electorate(config: &Config, membership: &Membership, tree: &Tree) -> Electorate {
-    let configured = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
-    let stored = config_in_tree(tree).filter(|stored| {
-        config.ensemble.reconfig_enabled
-            && !member_list::replaces(membership, &DataPaths::new(config), stored.version())
-    });
-    Electorate::new(Arc::new(configured), stored)
 }
 
 fn no_data(config: &Config) -> RunError {

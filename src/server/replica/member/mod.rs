@@ -75,8 +75,10 @@ pub const ROLL_OVER_AT: u32 = 0xf000_0000;
 pub struct MemberParts {
     /// This member's server id.
     pub me: Sid,
-    /// The ensemble configuration.
+    /// The configured member list, which contains this server.
     pub config: Arc<EnsembleConfig>,
+    /// The newest list that the data shows to be committed. It applies if it is newer than `config`.
+    pub committed: Option<Arc<EnsembleConfig>>,
     /// Whether dynamic reconfiguration is enabled.
     pub is_dynamic: bool,
     /// The minimum number of voters after a reconfiguration.
@@ -115,6 +117,8 @@ pub struct Member {
     /// This member's entry in the last configuration that had one. It listens on these addresses.
     own: MemberSpec,
     voters_min: usize,
+    /// Whether `config` and the connections have been updated to the lists with which the peer started.
+    has_applied_first_config: bool,
     /// The configuration as stored in `/zookeeper/config`.
     config_text: Arc<str>,
     /// The wall clock at the last reading, in ms since 1970.
@@ -178,9 +182,10 @@ impl Member {
         let locals = local::LocalSessionState::new(parts.local_sessions, limits.tick_ms);
         let read_only = read_only::ReadOnly::new(parts.read_only_after_ms);
         let reader: Option<ConfigReader> = parts.is_dynamic.then_some(read_config);
+        let committed = parts.committed.filter(|committed| committed.version() > config.version());
         let start = PeerInit {
             me,
-            config: Arc::clone(&config),
+            config: committed.unwrap_or_else(|| Arc::clone(&config)),
             seen,
             reader,
             election,
@@ -199,6 +204,7 @@ impl Member {
             switchboard: election_port::switchboard(me, &config, now),
             own: config.member(me).expect("the initial configuration contains this server").clone(),
             voters_min: parts.voters_min,
+            has_applied_first_config: false,
             config,
             todo: VecDeque::new(),
             link: parts.link,
@@ -354,6 +360,9 @@ impl Replica {
             self.prepared = zxid;
             self.push_outstanding(txn, now);
         }
+        if read_config(&entry).is_some() {
+            self.save_committed_config(true);
+        }
         let entry_len = entry.len() as u64;
         self.log.post(ToLog::Entry { zxid, bytes: entry });
         self.logged_bytes += entry_len;
@@ -403,6 +412,7 @@ impl Replica {
 
     /// Runs the member's timers. Call this after [`time_to_next_tick`](Replica::time_to_next_tick) has elapsed.
     pub fn on_member_tick(&mut self, now: Now) {
+        self.apply_first_config(now);
         self.tick_election_port(now);
         self.tick_heartbeats(now);
         self.dial_leader_if_due(now);

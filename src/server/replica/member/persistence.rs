@@ -39,6 +39,8 @@ impl Replica {
 
     pub(super) fn save_epochs(&mut self, epochs: Epochs, adopt: bool) {
         if adopt {
+            // The snapshot may contain a later list.
+            self.save_committed_config(true);
             self.post_to_log(ToLog::Save { epochs, adopt });
         } else {
             self.log.post(ToLog::Save { epochs, adopt });

@@ -5,6 +5,9 @@
 //! Zab reports that it has taken effect, `on_config_change` updates the connections, the output of `conf`, and the
 //! files for the next start.
 //!
+//! Invariant: the committed configuration is durable before a later one is logged or adopted in a snapshot. After a
+//! restart, the member therefore knows both configurations that may be in effect.
+//!
 //! Invariant: requests are rejected with the same errors, and in the same order, as in ZooKeeper's
 //! `PrepRequestProcessor`.
 //!
@@ -21,6 +24,7 @@ use zab::change::{ChangeError, MembershipChange};
 use zab::config::EnsembleConfig;
 
 use crate::link::messages::ToLink;
+use crate::mailbox::messages::ToLog;
 use crate::replica::Replica;
 use crate::task::clock::Now;
 
@@ -59,6 +63,25 @@ impl Replica {
         Ok(next.to_text())
     }
 
+    /// Applies the configurations with which the peer started, once. They may be newer than the configured one.
+    pub(super) fn apply_first_config(&mut self, now: Now) {
+        let member = self.member_mut();
+        if !std::mem::replace(&mut member.has_applied_first_config, true) {
+            let (committed, proposed) =
+                (Arc::clone(member.peer.config()), member.peer.electorate().proposed().cloned());
+            self.on_config_change(committed, proposed, now);
+        }
+    }
+
+    /// Tells the log to store the committed configuration. `is_required` is as in [`ToLog::SaveMembers`].
+    pub(super) fn save_committed_config(&mut self, is_required: bool) {
+        let electorate = self.member_mut().peer.electorate();
+        if electorate.is_dynamic() {
+            let list = Arc::clone(electorate.committed());
+            self.log.post(ToLog::SaveMembers { list, is_required });
+        }
+    }
+
     /// Handles a change of the committed or the proposed configuration.
     pub(super) fn on_config_change(
         &mut self,
@@ -66,6 +89,7 @@ impl Replica {
         proposed: Option<Arc<EnsembleConfig>>,
         now: Now,
     ) {
+        self.save_committed_config(false);
         let member = self.member_mut();
         if committed.version() != member.config.version() {
             member.log_config_change(&committed);

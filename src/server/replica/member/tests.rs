@@ -55,6 +55,7 @@ impl Harness {
         let member = MemberParts {
             me: Sid::new(1),
             is_dynamic: false,
+            committed: None,
             voters_min: 2,
             config: Arc::new(EnsembleConfig::parse(config).expect("a list")),
             election: ElectionSettings::default(),
