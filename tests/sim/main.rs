@@ -14,7 +14,8 @@
 //! shrinks and prints. A run is identified by its protocol, profile, seed and source commit: the same four always give
 //! the same fingerprint.
 //!
-//! `--bug NAME` injects a bug, to demonstrate how it is detected. The bug is in Zab (`ForgedConfirmation`), in Paxos
+//! `--bug NAME` injects a bug, to demonstrate how it is detected. The bug is in Zab (`ForgedConfirmation`,
+//! `TrustsStaleList`), in Paxos
 //! (`ForgetPromise`), in the proxies (`SkipsSync` and others, see README.md) or in the clients that use recipes (`NoFencing`, `RepeatsBlindly`, `WatchesTheParent`).
 //!
 //! Profiles: calm, crashes, partitions, disks, clocks, elections, failovers, isolation, members, wipes, rolling,
@@ -31,7 +32,7 @@ use sim::ensemble::forger::ForgedTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::bugs::ProxyBug;
 use sim::ensemble::proxied::trial::ProxyTrial;
-use sim::ensemble::trial::EnsembleTrial;
+use sim::ensemble::trial::{EnsembleTrial, StaleListTrial};
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
@@ -56,6 +57,7 @@ struct SimOptions {
     mistake: Option<ClientBug>,
     /// The injected bug for Zab members.
     forges_confirmations: bool,
+    trusts_stale_list: bool,
     /// The injected bug for proxies.
     proxy_bug: Option<ProxyBug>,
     /// If set, only this recipe is used.
@@ -80,6 +82,7 @@ fn main() -> ExitCode {
         bug: None,
         mistake: None,
         forges_confirmations: false,
+        trusts_stale_list: false,
         proxy_bug: None,
         recipe: None,
     };
@@ -101,6 +104,7 @@ fn main() -> ExitCode {
                 wish.mistake = CLIENT_BUGS.iter().find(|(known, _)| *known == name).map(|(_, mistake)| *mistake);
             }
             ("--bug", _, "ForgedConfirmation") => wish.forges_confirmations = true,
+            ("--bug", _, "TrustsStaleList") => (wish.trusts_stale_list, wish.profile) = (true, Profile::Members),
             ("--seed", Ok(number), _) => wish.range.first = number,
             ("--seeds", Ok(number), _) => (wish.range.seeds, wish.is_single_seed) = (number, false),
             ("--jobs", Ok(number), _) => wish.range.jobs = number as usize,
@@ -129,6 +133,7 @@ fn main() -> ExitCode {
         }
         "overload" => play(&OverloadTrial, &wish),
         "recipes" => play(&RecipeTrial { recipe: wish.recipe, profile: wish.profile, mistake: wish.mistake }, &wish),
+        _ if wish.trusts_stale_list => play(&StaleListTrial, &wish),
         _ if wish.forges_confirmations => play(&ForgedTrial { profile: wish.profile }, &wish),
         _ => play(&EnsembleTrial { profile: wish.profile }, &wish),
     }
@@ -174,6 +179,7 @@ fn report(failure: &Failure, wish: &SimOptions) {
     let mistake =
         CLIENT_BUGS.iter().find(|(_, mistake)| Some(*mistake) == wish.mistake).map(|(name, _)| (*name).to_owned());
     let mistake = mistake.or(wish.proxy_bug.map(|bug| format!("{bug:?}")));
+    let mistake = mistake.or(wish.trusts_stale_list.then(|| "TrustsStaleList".to_owned()));
     let bug =
         wish.bug.map(|bug| format!("{bug:?}")).or(mistake).map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let bug = bug + &wish.recipe.map_or_else(String::new, |recipe| format!(" --recipe {recipe:?}"));

@@ -62,14 +62,14 @@ pub enum ClientOp {
     RemoveWatches(Path),
     /// Authenticates the connection.
     Auth,
-    /// Adds a member, or changes a member's role.
+    /// Adds a member, or changes a member's role. Some requests also add all servers before it as voters.
     Join {
         /// The server.
         node: NodeId,
         /// Whether it becomes an observer.
         observes: bool,
     },
-    /// Removes a member.
+    /// Removes a member. Some requests also remove the next one.
     Leave(NodeId),
     /// Syncs with the leader.
     Sync,
@@ -139,6 +139,8 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
         new_members: None,
         cur_config_id: -1,
     };
+    // The quorums of two lists can be disjoint only if the lists differ in several members.
+    let changes_several = write.xid.is_multiple_of(2);
     let request = match wish {
         ClientOp::Create(path, is_ephemeral) => Request::Create(create(name(path), i32::from(is_ephemeral))),
         ClientOp::CreateNext { is_ephemeral } => Request::Create2(create("/s".to_owned(), 2 + i32::from(is_ephemeral))),
@@ -171,7 +173,11 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
         ClientOp::Watch(path) => Request::Exists(ExistsRequest { path: Cow::Owned(name(path)), watch: true }),
         ClientOp::Join { node, observes } => {
             let role = if observes { "observer" } else { "participant" };
-            Request::Reconfig(reconfig(Some(line(node, role)), None))
+            let earlier = (0..node).filter(|_| changes_several).map(|node| line(node, "participant"));
+            Request::Reconfig(reconfig(Some(earlier.chain([line(node, role)]).collect::<Vec<_>>().join(",")), None))
+        }
+        ClientOp::Leave(node) if changes_several => {
+            Request::Reconfig(reconfig(None, Some(format!("{},{}", node + 1, node + 2))))
         }
         ClientOp::Leave(node) => Request::Reconfig(reconfig(None, Some((node + 1).to_string()))),
         ClientOp::Sync => Request::Sync(SyncRequest { path: Some("/".into()) }),

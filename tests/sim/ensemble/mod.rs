@@ -82,6 +82,8 @@ pub struct Setup {
     pub servers: usize,
     /// The ensemble's configuration, or its initial configuration if membership changes.
     pub config: Arc<EnsembleConfig>,
+    /// In a server's own copy: the committed configuration that it found in its data.
+    pub committed: Option<Arc<EnsembleConfig>>,
     /// The simulated operator that manages membership changes, or `None` if membership is static.
     pub operator: Option<SharedOperator>,
     /// The timeouts and limits for leading and following.

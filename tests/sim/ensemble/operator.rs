@@ -3,12 +3,14 @@
 //!
 //! When a new configuration takes effect, each server stores it (`persist_members`) and reads it at its next start. A
 //! server that has no configuration, or is not in its own, gets the current configuration plus its own line (`start`).
+//! Sometimes a server gets its first configuration again, as in a container that generates it at every start.
 //!
 //! Invariant: a disk is replaced only if neither the current nor any proposed configuration includes the server, and
 //! all other servers have stored the current one. A server with an older configuration would assume that the wiped
 //! server still has its data. So would a leader that has not noticed the end of its connection, and might add it.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -21,6 +23,7 @@ use storage::disk::{Disk, DiskFile, OpenMode, Strategy, write_padded};
 use support::random::Random;
 use zab::change::MembershipChange;
 use zab::config::EnsembleConfig;
+use zab::electorate::Electorate;
 
 use super::line;
 use crate::disk::SimDisk;
@@ -32,6 +35,8 @@ const LIST: &str = "/conf/members";
 const NEW_LIST: &str = "/conf/members.new";
 /// The percentage of starts in which a removed server gets an empty disk, when that is safe.
 const REPLACE_PERCENT: usize = 60;
+/// The percentage of restarts in which a server gets its first configuration again.
+const STALE_PERCENT: usize = 50;
 
 /// The operator, shared by all servers. It learns of configuration changes as the servers report them.
 pub type SharedOperator = Rc<RefCell<Operator>>;
@@ -42,6 +47,12 @@ pub struct Operator {
     current: Arc<EnsembleConfig>,
     /// The configurations proposed since the current one took effect.
     proposed: Vec<EnsembleConfig>,
+    /// For the version of each proposed configuration: the one that its leader had committed.
+    bases: BTreeMap<u64, Arc<EnsembleConfig>>,
+    /// The configuration with which each server first started on its current disk.
+    first: BTreeMap<NodeId, Arc<EnsembleConfig>>,
+    /// An injected bug: servers ignore the committed configuration in their data.
+    pub trusts_configuration: bool,
     /// The version of the configuration that each server has stored.
     written: Vec<u64>,
     /// The number of times that each server's disk has been replaced.
@@ -66,7 +77,16 @@ impl Operator {
     /// Creates an operator for `servers` servers, with the initial configuration `first`.
     pub fn new(servers: usize, first: Arc<EnsembleConfig>) -> Operator {
         let (written, replaced, learners) = (vec![0; servers], vec![0; servers], vec![Vec::new(); servers]);
-        Operator { current: first, proposed: Vec::new(), written, replaced, learners }
+        Operator {
+            current: first,
+            proposed: Vec::new(),
+            bases: BTreeMap::new(),
+            first: BTreeMap::new(),
+            trusts_configuration: false,
+            written,
+            replaced,
+            learners,
+        }
     }
 
     /// Decides the configuration and data directory of a server that starts on `disk`.
@@ -81,6 +101,13 @@ impl Operator {
         let is_replaced = was_removed && self.may_replace(node, me) && random.chance(REPLACE_PERCENT);
         self.replaced[node] += u32::from(is_replaced);
         let base = PathBuf::from(format!("/data{}", self.replaced[node]));
+        let has_data = list.is_some() && !is_replaced;
+        if !has_data {
+            self.first.insert(node, self.list_for(node, me));
+        } else if random.chance(STALE_PERCENT) {
+            self.written[node] = 0;
+            return Start { config: Arc::clone(&self.first[&node]), is_new: true, base, is_replaced };
+        }
         match list.filter(|_| !was_removed) {
             Some(list) => Start { config: Arc::new(list), is_new: false, base, is_replaced },
             None => Start { config: self.list_for(node, me), is_new: true, base, is_replaced },
@@ -108,9 +135,26 @@ impl Operator {
         change.apply(&self.current, 0, 1).expect("every server has its own address")
     }
 
-    /// Records that a leader has proposed a configuration.
-    pub fn on_proposed(&mut self, config: EnsembleConfig) {
+    /// Records that a leader has proposed a configuration while `base` was committed.
+    pub fn on_proposed(&mut self, config: EnsembleConfig, base: Arc<EnsembleConfig>) {
+        self.bases.insert(config.version(), base);
         self.proposed.push(config);
+    }
+
+    /// Checks the configurations with which a server votes. If the proposed one was never committed, the one before it
+    /// is still in effect, and the server must require a quorum of that.
+    ///
+    /// # Panics
+    /// If the server's committed configuration is older, and has other members.
+    pub fn check_electorate(&self, node: NodeId, electorate: &Electorate) {
+        let Some(base) = electorate.proposed().and_then(|proposed| self.bases.get(&proposed.version())) else { return };
+        let committed = electorate.committed();
+        assert!(
+            committed.version() >= base.version() || committed.is_same_membership(base),
+            "member lists: n{node} votes with the versions {:x?}, but the list in effect may be {:x}",
+            electorate.versions(),
+            base.version()
+        );
     }
 
     /// Records which learners a server has a connection to.

@@ -68,6 +68,7 @@ pub fn member_parts(
         is_dynamic: setup.operator.is_some(),
         voters_min: 1,
         config: Arc::clone(&setup.config),
+        committed: setup.committed.clone(),
         election: setup.election,
         limits: setup.limits,
         epochs,

@@ -261,7 +261,8 @@ impl Roles {
         if let Some(operator) = &self.operator
             && let Some(config) = codec::members::read_config(entry)
         {
-            operator.borrow_mut().on_proposed(config);
+            let base = self.replica.borrow().member().map(|member| Arc::clone(member.peer().config()));
+            operator.borrow_mut().on_proposed(config, base.expect("the server is an ensemble member"));
         }
         let txn = codec::txn::decode(entry, Some(entry)).expect("the replica encoded a valid transaction");
         let named = txn_summary::summarize(&txn, txn.digest.unwrap_or(0), &self.write_ids);

@@ -21,6 +21,7 @@ use server::task::clock::Now;
 use storage::LogOptions;
 use storage::disk::Disk;
 use tree::tree::{Tree, TreeOptions};
+use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
 use super::operator::{Start, write_list};
@@ -45,7 +46,7 @@ const BUSY_TOKEN: u64 = 1 << 61;
 /// The origin of `Now::instant`. Only differences between instants matter.
 static BEGINNING: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-type Opened = Result<(MemberStore<SimDisk>, Tree), String>;
+type Opened = Result<(MemberStore<SimDisk>, Tree, Option<Arc<EnsembleConfig>>), String>;
 
 /// The result of a task.
 enum Done {
@@ -133,6 +134,9 @@ impl Server {
             && let Some(member) = roles.replica.borrow().member()
         {
             operator.borrow_mut().note_learners(context.id(), member);
+            if member.peer().is_looking() {
+                operator.borrow().check_electorate(context.id(), member.peer().electorate());
+            }
         }
     }
 
@@ -227,7 +231,7 @@ impl Server {
             for done in self.tasks.run() {
                 if let Done::Opened(opened) = done {
                     match *opened {
-                        Ok((keeper, tree)) => self.start(keeper, tree, context),
+                        Ok((keeper, tree, committed)) => self.start(keeper, tree, committed, context),
                         Err(problem) => return context.exit(problem),
                     }
                 }
@@ -263,7 +267,15 @@ impl Server {
     }
 
     /// Starts the roles once recovery has finished.
-    fn start(&mut self, keeper: MemberStore<SimDisk>, tree: Tree, context: &mut Context<'_, Process>) {
+    fn start(
+        &mut self,
+        keeper: MemberStore<SimDisk>,
+        tree: Tree,
+        committed: Option<Arc<EnsembleConfig>>,
+        context: &mut Context<'_, Process>,
+    ) {
+        let is_ignored = self.setup.operator.as_ref().is_some_and(|operator| operator.borrow().trusts_configuration);
+        self.setup.committed = committed.filter(|_| !is_ignored);
         let zxid = tree.last_zxid().to_u64();
         context.report(Report::StateLoaded { zxid, tree: tree.digest() });
         if zxid > 0 && self.setup.divergence_percent > 0 && context.random().chance(self.setup.divergence_percent) {
@@ -301,7 +313,8 @@ async fn open(disk: SimDisk, start: Start, salt: u64, segment_len: u64) -> Opene
         let cause = std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
         format!("{error}{cause}")
     })?;
-    Ok((keeper, tree))
+    let committed = keeper.committed_members().await.map_err(|error| error.to_string())?;
+    Ok((keeper, tree, committed))
 }
 
 fn now(context: &Context<'_, Process>) -> Now {

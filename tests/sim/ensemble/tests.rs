@@ -1,7 +1,7 @@
 //! Runs a few seeds of every profile. Use `sim/main.rs` to run more.
 
 use super::forger::ForgedTrial;
-use super::trial::EnsembleTrial;
+use super::trial::{EnsembleTrial, StaleListTrial};
 use crate::faults::Profile;
 use crate::run::{Range, Trial, run_seeds};
 use crate::trace::Detail;
@@ -24,6 +24,13 @@ fn a_forged_confirmation_is_found_as_a_stale_sync() {
     let summary = run_seeds(&ForgedTrial { profile: Profile::Isolation }, &Range { first: 1, seeds: 500, jobs: 2 });
     let failure = summary.failure.expect("a deposed leader answers a sync");
     assert!(failure.message.starts_with("stale sync"), "seed {}: {}", failure.seed, failure.message);
+}
+
+#[test]
+fn a_member_that_trusts_a_stale_list_is_found() {
+    let summary = run_seeds(&StaleListTrial, &Range { first: 1, seeds: 200, jobs: 2 });
+    let failure = summary.failure.expect("a member votes without the list in effect");
+    assert!(failure.message.contains("member lists"), "seed {}: {}", failure.seed, failure.message);
 }
 
 #[test]

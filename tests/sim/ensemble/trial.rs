@@ -45,6 +45,10 @@ pub struct EnsembleTrial {
     pub profile: Profile,
 }
 
+/// Runs the `members` profile with an injected bug: servers take the configured member list as the committed one.
+#[derive(Clone, Copy, Debug)]
+pub struct StaleListTrial;
+
 /// The parameters of a run, derived from its seed.
 pub struct RunParams {
     /// The configuration shared by all nodes.
@@ -66,7 +70,7 @@ impl EnsembleTrial {
     pub fn draw(&self, random: &mut Random) -> RunParams {
         let is_dynamic = self.profile == Profile::Members;
         let (voters, observers) = self.draw_members(random);
-        let joiners = if is_dynamic { random.below(2) } else { 0 };
+        let joiners = if is_dynamic { random.below(3) } else { 0 };
         let members = voters + observers;
         let servers = members + joiners;
         let clients = 2 + random.below(3);
@@ -88,6 +92,7 @@ impl EnsembleTrial {
         let mut setup = Setup {
             servers,
             config,
+            committed: None,
             operator,
             limits,
             election,
@@ -269,8 +274,27 @@ impl Trial for EnsembleTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        self.play_with(self.draw(&mut Random::new(seed)), seed, plan, detail)
+    }
+}
+
+impl Trial for StaleListTrial {
+    fn plan(&self, seed: u64) -> FaultPlan {
+        EnsembleTrial { profile: Profile::Members }.plan(seed)
+    }
+
+    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        let trial = EnsembleTrial { profile: Profile::Members };
+        let params = trial.draw(&mut Random::new(seed));
+        params.setup.operator.iter().for_each(|operator| operator.borrow_mut().trusts_configuration = true);
+        trial.play_with(params, seed, plan, detail)
+    }
+}
+
+impl EnsembleTrial {
+    fn play_with(&self, params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         log_capture::fail_on_protocol_violation();
-        let RunParams { setup, nodes, quality, .. } = self.draw(&mut Random::new(seed));
+        let RunParams { setup, nodes, quality, .. } = params;
         let servers = setup.servers;
         // Only there does a member have time to heal before the next one fails.
         let setup = Setup { divergence_percent: if self.profile == Profile::Rolling { 50 } else { 0 }, ..setup };
