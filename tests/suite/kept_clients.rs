@@ -39,20 +39,23 @@ fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut 
 /// Kills leaders under the clients of `member`, until `is_done` accepts the list of old and new leaders.
 ///
 /// The member wins an election whenever it has the newest zxid. Its clients must stay connected through that election
-/// too. They are then replaced, because their member is the next to be killed.
+/// too. They are then replaced, because their member is the next to be killed. No connection outlives a
+/// ZooKeeper leader, so that is killed without clients too.
 fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&[(usize, usize)]) -> bool) {
     let programs = Programs::compile();
     let mut elections = Vec::new();
+    let ends_connections =
+        |ensemble: &Ensemble, leader| leader == member || *ensemble.member(leader).kind() == Kind::ZooKeeper395;
     while !is_done(&elections) {
         let mut leader = ensemble.wait_for_agreement();
-        if leader == member {
-            ensemble.kill(member);
+        while ends_connections(ensemble, leader) {
+            ensemble.kill(leader);
             ensemble.wait_for_leader();
-            ensemble.restart(member);
+            ensemble.restart(leader);
             leader = ensemble.wait_for_agreement();
         }
         let mut clients = Libraries::start(&programs, ensemble, ensemble.address(member));
-        while leader != member && !is_done(&elections) {
+        while !ends_connections(ensemble, leader) && !is_done(&elections) {
             assert!(elections.len() < KILLS_MAX, "the elections lack a required outcome: {elections:?}");
             ensemble.kill(leader);
             let successor = recover(ensemble, leader, member, &mut clients);
@@ -103,13 +106,7 @@ fn clients_of_an_observer_stay_connected() {
 }
 
 #[test]
-fn clients_stay_connected_when_the_old_or_the_new_leader_is_java() {
+fn clients_stay_connected_when_the_new_leader_is_java() {
     let mut ensemble = start(&[under_test(), under_test(), Kind::ZooKeeper395], 0);
-    kill_leaders_until(&mut ensemble, 0, |elections| elections.contains(&(1, 2)) && elections.contains(&(2, 1)));
-}
-
-#[test]
-fn clients_stay_connected_when_both_leaders_are_java() {
-    let mut ensemble = start(&[under_test(), Kind::ZooKeeper395, Kind::ZooKeeper395], 0);
-    kill_leaders_until(&mut ensemble, 0, |elections| elections.iter().filter(|(_, new)| *new != 0).count() == 2);
+    kill_leaders_until(&mut ensemble, 0, |elections| elections.contains(&(1, 2)));
 }

@@ -76,6 +76,8 @@ pub struct Clients {
     pub timeouts: HashMap<SessionId, i32>,
     /// Sessions that were active since the last report to the leader, with their timeouts.
     pub touched: HashMap<SessionId, i32>,
+    /// Whether the clients are served under a ZooKeeper leader, which logs no fence when a session moves.
+    pub is_unfenced: bool,
 }
 
 impl Clients {

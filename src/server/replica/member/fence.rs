@@ -56,14 +56,14 @@ impl Replica {
     /// leaves the leader, which closes its own connections when it is deposed. A client's own resume always gets one: it
     /// may start its xids again, so the writes of its previous connection must be finished first.
     ///
-    /// A leader whose disk is full orders no fence, so that clients can still reconnect and read.
+    /// A leader that refuses writes orders a fence only if another member may still have the old connection.
     pub(in super::super) fn move_session(&mut self, resumption: Resumption, owner: SessionOwner, now: Now) {
         let (session, is_by_client) = (resumption.session, resumption.moved_after.is_none());
         let previous = self.owners.get(&session).copied();
         self.change_owner(session, owner);
         let is_safe = previous == Some(owner) || matches!(previous, Some(SessionOwner::Here(_)));
-        let is_needed = !is_safe || is_by_client;
-        if !is_needed || self.member.is_none() || !self.leads() || self.is_local(session) || self.refuses_writes() {
+        let is_needed = !is_safe || (is_by_client && !self.refuses_writes());
+        if !is_needed || self.member.is_none() || !self.leads() || self.is_local(session) {
             return;
         }
         let member = self.member_mut();

@@ -75,6 +75,12 @@ impl Replica {
                 // another member. Forwarded after the revalidation, they would be accepted out of order.
                 self.evict_owner(session);
                 let member = self.member_mut();
+                // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that the
+                // proxy has already repeated through another member.
+                let is_overtaking = member.clients.is_unfenced && member.clients.waiting_since(session).is_some();
+                if is_overtaking && moved_after.is_some() {
+                    return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
+                }
                 let ServingState::Learning { link, .. } = member.standing else { return };
                 let waiting = member.clients.revalidating.entry(session).or_default();
                 waiting.push_back(Attaching { origin, timeout_ms });

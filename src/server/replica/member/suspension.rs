@@ -7,7 +7,8 @@
 //!
 //! Invariant: a write takes effect at most once. The history of earlier epochs is final once a leader is active, so a
 //! write that is missing from it will never commit. `fence.rs` keeps a connection that its client has abandoned from
-//! writing.
+//! writing. A ZooKeeper leader logs no fence, so any connection may have been abandoned under it, even one whose write
+//! is still in the network. No connection outlives such a leader.
 //!
 //! When these steps cannot give every client its true answers and events, the connections are closed instead. A deposed
 //! leader always closes them: it is usually cut off, so its clients are better served by another member.
@@ -53,6 +54,10 @@ impl Replica {
         self.member_mut().is_paused = false;
         if self.is_suspended() {
             return;
+        }
+        if self.member_mut().clients.is_unfenced {
+            tracing::info!(sessions = self.owners.len(), "closing the clients' connections: the leader ran ZooKeeper");
+            return self.drop_clients();
         }
         self.close_attaching();
         for session in self.member_mut().clients.opening() {
@@ -138,7 +143,7 @@ impl Replica {
 
     /// Closes the connection of a session that has written through another member since the leader was lost.
     ///
-    /// `txn` matches no forwarded request. This detects a move under a ZooKeeper leader, which logs no fence.
+    /// `txn` matches no forwarded request. This detects a move under a new leader that runs ZooKeeper.
     pub(super) fn dismiss_if_used_elsewhere(&mut self, txn: &Txn) {
         let is_new = self.member_mut().suspension.as_ref().is_some_and(|suspension| txn.zxid > suspension.committed);
         // The server's own transactions, such as the upgrade of a local session, have cxid 0.
@@ -160,6 +165,7 @@ impl Replica {
 
     /// Sends the requests that the previous leader did not execute to the new one, before any later request.
     pub(super) fn resume_clients(&mut self, now: Now) {
+        self.member_mut().clients.is_unfenced = self.follows_zookeeper();
         let suspension = self.member_mut().suspension.take();
         self.repeat_syncs(now);
         // The next tick reads the learners whose requests had to wait.

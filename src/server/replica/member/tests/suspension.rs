@@ -11,8 +11,12 @@ const EPOCH: u32 = 1;
 impl Harness {
     /// Returns a member that follows member 2 in [`EPOCH`]. Its client has sent the writes 1 and 2.
     fn with_two_writes() -> Harness {
+        Harness::with_two_writes_under(true)
+    }
+
+    fn with_two_writes_under(is_ringkeeper: bool) -> Harness {
         let mut bench = Harness::new(THREE, LocalSessions::Never, None);
-        bench.elect(2, EPOCH);
+        bench.elect_kind(2, EPOCH, is_ringkeeper);
         bench.diff(&[(Zxid::new(Epoch::new(EPOCH), 1), 0, TxnOp::CreateSession { timeout_ms: TIMEOUT_MS })]);
         bench.activate(EPOCH);
         bench.attach(1);
@@ -30,8 +34,12 @@ impl Harness {
         self.settle();
     }
 
-    /// Lets the other two members agree on `leader`, which then proposes `epoch`.
+    /// Lets the other two members agree on `leader`, which runs ZooKeeper and then proposes `epoch`.
     fn elect(&mut self, leader: u64, epoch: u32) {
+        self.elect_kind(leader, epoch, false);
+    }
+
+    fn elect_kind(&mut self, leader: u64, epoch: u32, is_ringkeeper: bool) {
         let now = self.now();
         self.replica.on_member_tick(now);
         for from in [2, 3] {
@@ -53,7 +61,7 @@ impl Harness {
         });
         self.leader_socket = dialled.last();
         self.replica.on_link([FromLink::Opened(self.leader_socket())].into_iter(), now);
-        self.receive(Packet::LeaderInfo { epoch: Epoch::new(epoch), is_ringkeeper: false });
+        self.receive(Packet::LeaderInfo { epoch: Epoch::new(epoch), is_ringkeeper });
     }
 
     /// Sends DIFF and the given transactions of the session, each with its cxid.
@@ -325,4 +333,40 @@ fn a_move_is_refused_once_the_client_has_resumed_its_session() {
     };
     assert!(matches!(moves(Some(before))[..], [ToServe::Unknown { .. }]));
     assert!(matches!(moves(Some(after))[..], [ToServe::Kicked(_), ToServe::Attached { .. }]));
+}
+
+/// Regression: the session had moved without a fence, and its old connection wrote under the next leader.
+#[test]
+fn no_connection_outlives_a_zookeeper_leader() {
+    let mut bench = Harness::with_two_writes_under(false);
+    bench.lose_leader();
+    assert_eq!(bench.told(), ["close all"]);
+    bench.elect_kind(3, EPOCH + 1, true);
+    bench.diff(&[]);
+    bench.activate(EPOCH + 1);
+    assert_eq!(bench.requests(), [""; 0]);
+}
+
+#[test]
+fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
+    let mut bench = Harness::with_two_writes_under(false);
+    let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
+    let moved_after = Some(Zxid::new(Epoch::new(EPOCH), 1));
+    let told =
+        bench.ask(|_| ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right: true, moved_after });
+    assert!(matches!(told[..], [ToServe::Kicked(_), ToServe::Kicked(ConnId { slot: 2, .. })]), "{told:?}");
+    assert_eq!(bench.requests(), [""; 0]);
+}
+
+/// Regression: without the fence, the former member could forward an abandoned write to the next leader.
+#[test]
+fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
+    let mut bench = leader(LocalSessions::Never);
+    bench.request(LinkId(7), OpCode::CreateSession);
+    bench.replica.shared.set_log_room(LogRoom::Out);
+    let before = bench.replica.prepared;
+    for slot in [1, 2] {
+        bench.attach(slot);
+        assert_eq!(Some(bench.replica.prepared), before.next(), "only the first resume changes the member");
+    }
 }
