@@ -37,6 +37,12 @@ records! {
         proxy_protocol_port: i32,
     }
 
+    /// Follows the [`ProxyWelcome`], and names the ensemble that the member belongs to.
+    ProxyEnsemble {
+        /// The ensemble id, unless this is [`ProxyEnsemble::UNKNOWN`] or [`ProxyEnsemble::STANDALONE`].
+        id: i64,
+    }
+
     /// Restores the watches of a session that has moved, and asks for what it missed.
     ///
     /// Many watches take several requests, each with its own reply. After the last request, the member sends the missed
@@ -86,6 +92,25 @@ impl ProxyWelcome {
     }
 }
 
+impl ProxyEnsemble {
+    /// The member cannot name its ensemble, for example because its leader runs ZooKeeper.
+    pub const UNKNOWN: ProxyEnsemble = ProxyEnsemble { id: 0 };
+    /// The server belongs to no ensemble.
+    pub const STANDALONE: ProxyEnsemble = ProxyEnsemble { id: -1 };
+
+    /// Appends this record to a frame that ends with a welcome.
+    pub fn append_to(&self, mut frame: Vec<u8>) -> Vec<u8> {
+        self.encode(&mut Writer::new(&mut frame));
+        frame
+    }
+
+    /// Returns the record that follows the welcome in `frame`. ZooKeeper and older members send none.
+    pub fn find(frame: &[u8]) -> Option<ProxyEnsemble> {
+        let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
+        ProxyWelcome::decode(&mut reader).and_then(|_| ProxyEnsemble::decode(&mut reader)).ok()
+    }
+}
+
 /// Fuzz target: decodes arbitrary bytes as each of these records, and checks that it survives encoding.
 ///
 /// # Panics
@@ -99,6 +124,9 @@ pub fn fuzz_resume(bytes: &[u8]) {
     }
     if let (Some(welcome), Ok(response)) = (ProxyWelcome::find(bytes), decode(bytes)) {
         assert_eq!(ProxyWelcome::find(&welcome.append_to(response)), Some(welcome));
+        if let Some(ensemble) = ProxyEnsemble::find(bytes) {
+            assert_eq!(ProxyEnsemble::find(&ensemble.append_to(welcome.append_to(response))), Some(ensemble));
+        }
     }
     if let Ok(request) = decode::<ResumeRequest<'_>>(bytes) {
         assert_eq!(decode(&encode(&request)), Ok(request));
@@ -145,5 +173,10 @@ mod tests {
         assert_eq!(decode(&frame), Ok(ConnectResponse::refused(Some(true))));
         assert_eq!(ProxyWelcome::find(&frame), Some(welcome));
         assert_eq!(ProxyWelcome::find(&frame[..frame.len() - 1]), None);
+        assert_eq!(ProxyEnsemble::find(&frame), None);
+
+        let frame = ProxyEnsemble { id: 5 }.append_to(frame);
+        assert_eq!(ProxyWelcome::find(&frame), Some(welcome));
+        assert_eq!(ProxyEnsemble::find(&frame), Some(ProxyEnsemble { id: 5 }));
     }
 }

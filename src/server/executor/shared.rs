@@ -36,6 +36,8 @@ pub struct Shared {
     log_room: AtomicU8,
     /// A proxy has connected since startup.
     has_proxy: AtomicBool,
+    /// The ensemble id that proxies receive, or 0. It is set before the first handshake of a term completes.
+    pub(crate) ensemble_id: AtomicU64,
     trace_mask: AtomicI64,
     /// The memory held by all connections, in bytes. Updated in coarse steps, so that ordinary requests do not touch
     /// it.
@@ -109,6 +111,7 @@ impl Shared {
             log_is_behind: AtomicBool::new(false),
             log_room: AtomicU8::new(LogRoom::Free as u8),
             has_proxy: AtomicBool::new(false),
+            ensemble_id: AtomicU64::new(0),
             trace_mask: AtomicI64::new(trace_mask),
             held_bytes: AtomicUsize::new(0),
             counts: Mutex::new(ConnectionCounts {

@@ -13,11 +13,12 @@ pub mod ring;
 
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use codec::request::decoded;
 use ids::Zxid;
 use proto::jute::Record as _;
-use proto::record::{ProxyWelcome, ResumeRequest};
+use proto::record::{ConnectResponse, ProxyEnsemble, ProxyWelcome, ResumeRequest};
 use tree::acl::perms;
 use tree::code::Code;
 
@@ -25,7 +26,7 @@ use super::connection::{PendingRewatch, RequestContext};
 use super::limits::backpressure::{PauseCause, ReadPass};
 use super::watching::{send_notification, watcher};
 use super::{Frontend, OUTBOX_HIGH_BYTES, ReaderAction};
-use crate::mailbox::messages::ConnId;
+use crate::mailbox::messages::{ConnId, Mode};
 use crate::metrics::Counter;
 use crate::task::clock::Now;
 use crate::task::work::{self, Slice};
@@ -34,6 +35,19 @@ use replay::Replay;
 /// The number of transactions or changes whose comparison with a session's watches is one unit of work.
 const SCANNED_PER_UNIT: u64 = 8;
 
+/// The records that a proxy receives after the ConnectResponse.
+pub(super) struct Welcome {
+    pub(super) member: ProxyWelcome,
+    ensemble: ProxyEnsemble,
+}
+
+impl Welcome {
+    /// Encodes `response`, followed by these records.
+    pub(super) fn append_to(&self, response: ConnectResponse<'_>) -> Vec<u8> {
+        self.ensemble.append_to(self.member.append_to(response))
+    }
+}
+
 impl Frontend {
     /// Returns whether the ring records the next transaction. It starts once any frontend has served a proxy.
     pub(super) fn keeps_results(&mut self) -> bool {
@@ -41,15 +55,20 @@ impl Frontend {
     }
 
     /// Returns the extension of the ConnectResponse for a proxy that connects from `sender`.
-    pub(super) fn welcome_proxy(&mut self, sender: IpAddr) -> ProxyWelcome {
+    pub(super) fn welcome_proxy(&mut self, sender: IpAddr) -> Welcome {
         self.shared.set_has_proxy();
         self.keeps_results();
         let proxy_protocol = &self.settings.config.local.proxy_protocol;
-        ProxyWelcome {
+        let member = ProxyWelcome {
             zxid: self.tree.borrow().last_zxid().to_wire(),
             replays_after: self.results.floor().map_or(i64::MAX, Zxid::to_wire),
             proxy_protocol_port: proxy_protocol.port.filter(|_| proxy_protocol.trusts(sender)).map_or(0, i32::from),
-        }
+        };
+        let ensemble = match self.mode {
+            Mode::Standalone => ProxyEnsemble::STANDALONE,
+            _ => ProxyEnsemble { id: self.shared.ensemble_id.load(Ordering::Relaxed).cast_signed() },
+        };
+        Welcome { member, ensemble }
     }
 
     /// Decodes a resume request, which `continue_resume` executes once the earlier requests are answered.

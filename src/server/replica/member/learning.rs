@@ -6,12 +6,16 @@
 //! Invariant: a forwarded write is answered only after its transaction is applied on this member, so the client can
 //! read its own write. If the leader is lost, the next leader's history decides the outcome (`suspension.rs`).
 
+use std::sync::atomic::Ordering;
+
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
 use proto::opcode::OpCode;
+use proto::quorum::payload::Capabilities;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::txn::TxnOp;
+use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
 
 use super::Member;
@@ -175,6 +179,21 @@ impl Replica {
         for asked in self.member_mut().clients.discard_forwarded(session) {
             self.reject_former_owner(asked);
         }
+    }
+
+    /// Publishes the ensemble id for proxies. Only a leader that stores ids makes its members agree on a tentative one.
+    pub(super) fn publish_ensemble_id(&mut self) {
+        let member = self.member_mut();
+        let is_agreed = match member.standing {
+            // A leader does not announce that it stores ids, but every build with this capability does.
+            ServingState::Learning { link, .. } => member.connections.supports(link, Capabilities::RELAYS_CONTROL),
+            standing => matches!(standing, ServingState::Leading { .. }),
+        };
+        let origin = member.peer.epochs().origin;
+        let id = if is_agreed { origin.id() } else { origin.decided() };
+        // The first leader after a restore replaces the seed.
+        let id = id.filter(|id| !id.is_seed());
+        self.shared.ensemble_id.store(id.map_or(0, EnsembleId::to_u64), Ordering::Relaxed);
     }
 
     /// Records a session's activity on a learner, for the next report to the leader.

@@ -53,6 +53,7 @@ impl Replica {
             self.abandon_suspension("read-only mode is starting");
             self.member_mut().read_only.is_serving = true;
             tracing::warn!("no leader found; serving the last known state to read-only clients");
+            self.publish_ensemble_id();
             self.serve_as(Mode::ReadOnly);
         }
     }

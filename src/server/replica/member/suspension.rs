@@ -166,6 +166,7 @@ impl Replica {
     /// Sends the requests that the previous leader did not execute to the new one, before any later request.
     pub(super) fn resume_clients(&mut self, now: Now) {
         self.member_mut().clients.is_unfenced = self.follows_zookeeper();
+        self.publish_ensemble_id();
         let suspension = self.member_mut().suspension.take();
         self.repeat_syncs(now);
         // The next tick reads the learners whose requests had to wait.

@@ -113,7 +113,7 @@ fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
         core.create_nodes(3, 8);
         core.deliver(ToServe::Stands { mode: Mode::Follower, config: None });
         core.create_nodes(1, 8);
-        core.frontend.welcome_proxy([127, 0, 0, 1].into()).replays_after
+        core.frontend.welcome_proxy([127, 0, 0, 1].into()).member.replays_after
     };
     assert_eq!(catch_up(None), 1);
     assert_eq!(catch_up(Some(ToServe::Replaced)), 8);
