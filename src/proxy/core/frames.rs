@@ -2,7 +2,9 @@
 
 use proto::jute::{Record, Writer, encode};
 use proto::opcode::OpCode;
-use proto::record::{ConnectRequest, ConnectResponse, PASSWORD_LEN, ProxyHello, ProxyMove, RequestHeader, SyncRequest};
+use proto::record::{
+    ConnectRequest, ConnectResponse, ExistsRequest, PASSWORD_LEN, ProxyHello, ProxyMove, RequestHeader, SyncRequest,
+};
 
 /// The length of a request's header, and of a reply's.
 pub const REQUEST_HEADER_LEN: usize = 8;
@@ -10,6 +12,8 @@ pub const REPLY_HEADER_LEN: usize = 16;
 
 /// The xid of the proxy's own syncs, next to those that ZooKeeper reserves.
 pub const SYNC_XID: i32 = -9;
+/// The xid of its probes.
+pub const PROBE_XID: i32 = -10;
 
 /// What it takes to open a session, or to resume it on another connection.
 #[derive(Clone)]
@@ -55,4 +59,9 @@ pub fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {
 
 pub fn sync() -> Vec<u8> {
     request(SYNC_XID, OpCode::Sync.to_wire(), &SyncRequest { path: Some("/".into()) })
+}
+
+/// Returns a read that is sent only for the zxid in its reply.
+pub fn probe() -> Vec<u8> {
+    request(PROBE_XID, OpCode::Exists.to_wire(), &ExistsRequest { path: "/".into(), watch: false })
 }

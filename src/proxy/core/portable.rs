@@ -3,6 +3,8 @@
 //!
 //! Invariant: the client has every event and every write's reply up to `replied_zxid`. A notification does not raise
 //! that zxid, because a connection can break between two events of one transaction.
+//!
+//! Invariant: while a session with watches can move, its identities have not changed since `replied_zxid`.
 
 use std::collections::BTreeMap;
 

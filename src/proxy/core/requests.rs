@@ -11,11 +11,14 @@ use std::collections::VecDeque;
 use proto::opcode::OpCode;
 use proto::record::xid;
 
-use super::frames::REQUEST_HEADER_LEN;
+use super::frames::{self, PROBE_XID, REQUEST_HEADER_LEN};
 
 /// The most unanswered requests of a session, and the size from which no further one is forwarded.
 pub const REQUESTS_MAX: usize = 1024;
 pub const BYTES_MAX: usize = 1 << 20;
+
+/// How often a write is sent again. A member must be asked about every copy.
+pub const REPEATS_MAX: usize = 32;
 
 /// The capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 4;
@@ -23,10 +26,13 @@ const IDLE_CAPACITY: usize = 4;
 /// A forwarded request.
 pub struct Request {
     pub op: OpCode,
-    /// The xid that the client chose.
-    pub client_xid: i32,
+    /// The xid that the client chose, or `None` if this is the proxy's own probe.
+    pub client_xid: Option<i32>,
     /// The xid of the member's reply.
     pub reply_xid: i32,
+    /// The xids of a write's earlier copies. One of them may have been applied although a move did not find it, because a
+    /// deposed ZooKeeper leader still answers the handshake and the sync.
+    earlier_xids: Vec<i32>,
     /// A zxid that was applied before the request was sent. A later reply's zxid is no such bound: if it waited for a long
     /// read, it can be above that of the next write.
     sent_after_zxid: i64,
@@ -38,6 +44,10 @@ impl Request {
     /// Returns the record after the header.
     pub fn body(&self) -> &[u8] {
         &self.frame[REQUEST_HEADER_LEN..]
+    }
+
+    fn xids(&self) -> impl Iterator<Item = i32> {
+        std::iter::once(self.reply_xid).chain(self.earlier_xids.iter().copied())
     }
 
     fn take_next_xid(&mut self, last_xid: &mut i32) {
@@ -71,9 +81,19 @@ impl Requests {
         self.queue.iter()
     }
 
-    /// Returns the xids under which the member knows the unanswered writes.
+    /// Returns the xids under which the unanswered writes have been sent.
     pub fn write_xids(&self) -> impl Iterator<Item = i32> {
-        self.iter().filter(|request| request.op.is_write()).map(|request| request.reply_xid)
+        self.iter().filter(|request| request.op.is_write()).flat_map(Request::xids)
+    }
+
+    /// Returns whether every unanswered write may be sent once more.
+    pub fn can_repeat(&self) -> bool {
+        self.iter().all(|request| request.earlier_xids.len() < REPEATS_MAX)
+    }
+
+    /// Returns whether an auth packet is answered, but the probe after it is not.
+    pub fn awaits_probe(&self) -> bool {
+        self.queue.front().is_some_and(|request| request.client_xid.is_none())
     }
 
     /// Returns a zxid that precedes those of all unanswered writes.
@@ -94,13 +114,30 @@ impl Requests {
 
     /// Adds a request, whose frame starts with a complete header, and returns it as it is to be sent.
     pub fn push(&mut self, op: OpCode, client_xid: i32, frame: &[u8], sent_after_zxid: i64) -> &Request {
-        let mut request = Request { op, client_xid, reply_xid: client_xid, sent_after_zxid, frame: frame.into() };
+        let (reply_xid, client_xid, earlier_xids) = (client_xid, Some(client_xid), Vec::new());
+        let mut request = Request { op, client_xid, reply_xid, earlier_xids, sent_after_zxid, frame: frame.into() };
         if op == OpCode::Ping {
             request.reply_xid = xid::PING;
         } else if op.is_write() {
             request.take_next_xid(&mut self.last_write_xid);
         }
-        self.bytes += frame.len();
+        self.add(request)
+    }
+
+    /// Adds a read of the proxy's own, whose reply has the member's zxid, and returns it.
+    pub fn push_probe(&mut self) -> &Request {
+        self.add(Request {
+            op: OpCode::Exists,
+            client_xid: None,
+            reply_xid: PROBE_XID,
+            earlier_xids: Vec::new(),
+            sent_after_zxid: 0,
+            frame: frames::probe().into(),
+        })
+    }
+
+    fn add(&mut self, request: Request) -> &Request {
+        self.bytes += request.frame.len();
         self.queue.push_back(request);
         self.queue.back().expect("it was just added")
     }
@@ -108,14 +145,16 @@ impl Requests {
     /// Gives new xids to the writes before they are sent again. The leader may still refuse their first copies, and the new
     /// member must not take those refusals for results.
     pub fn renumber_writes(&mut self) {
-        let writes = self.queue.iter_mut().filter(|request| request.op.is_write());
-        writes.for_each(|request| request.take_next_xid(&mut self.last_write_xid));
+        for request in self.queue.iter_mut().filter(|request| request.op.is_write()) {
+            request.earlier_xids.push(request.reply_xid);
+            request.take_next_xid(&mut self.last_write_xid);
+        }
     }
 
     /// Removes the request that a reply belongs to, and returns it with whether it was the oldest. It usually is, but
     /// members reject some requests ahead of their turn.
     pub fn take(&mut self, reply_xid: i32) -> Option<(Request, bool)> {
-        let at = self.queue.iter().position(|request| request.reply_xid == reply_xid)?;
+        let at = self.queue.iter().position(|request| request.xids().any(|xid| xid == reply_xid))?;
         let request = self.queue.remove(at)?;
         self.bytes -= request.frame.len();
         Some((request, at == 0))

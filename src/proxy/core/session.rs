@@ -200,7 +200,10 @@ impl Session {
             let zxid = portable.replied_zxid.max(checked.map_or(0, |name| cx.pool.applied_zxid(name)));
             let request = self.requests.push(op, client_xid, frame, zxid);
             cx.links.send_to_member(&[&request.frame]);
-            if is_set_watches(op) {
+            if op == OpCode::Auth && !portable.watches.is_empty() {
+                // The reply has no zxid. A replay from an earlier one would report changes that the client could not read.
+                cx.links.send_to_member(&[&self.requests.push_probe().frame]);
+            } else if is_set_watches(op) {
                 let tracked = portable.watches.on_set_watches(op, request.body());
                 self.pin_unless(tracked.is_some(), cx);
             }
@@ -243,8 +246,10 @@ impl Session {
         frame: &[u8],
         cx: &mut Context<'_>,
     ) {
-        let xid = if request.op.is_write() { request.client_xid } else { header.xid };
-        cx.links.send_to_client(&[&xid.to_be_bytes(), &frame[size_of::<i32>()..]]);
+        if let Some(client_xid) = request.client_xid {
+            let xid = if request.op.is_write() { client_xid } else { header.xid };
+            cx.links.send_to_client(&[&xid.to_be_bytes(), &frame[size_of::<i32>()..]]);
+        }
         self.waiting_since = cx.now;
         if request.op == OpCode::Ping {
             self.requests.shrink();

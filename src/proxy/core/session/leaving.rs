@@ -72,14 +72,17 @@ impl Session {
     /// Returns why the session cannot move now.
     pub(super) fn obstacle(&self, cx: &Context<'_>) -> Option<CloseReason> {
         let Some(portable) = &self.portable else { return Some(CloseReason::NotMovable) };
-        if self.requests.iter().any(|request| is_set_watches(request.op)) {
+        if self.requests.iter().any(|request| is_set_watches(request.op)) || !self.requests.can_repeat() {
             Some(CloseReason::NotMovable)
         } else if self.deadline.is_some_and(|deadline| cx.now >= deadline) {
             Some(CloseReason::TimedOut)
         } else if cx.now > self.heard_at.plus(self.timeout_ms * 2 / 3) {
             // Resuming renews a session, which would also keep a dead client's locks.
             Some(CloseReason::ClientSilent)
-        } else if portable.last_events.is_incomplete || !cx.pool.has_member(suitable(portable, &self.requests)) {
+        } else if portable.last_events.is_incomplete
+            || self.requests.awaits_probe()
+            || !cx.pool.has_member(suitable(portable, &self.requests))
+        {
             Some(CloseReason::NoHistory)
         } else {
             None

@@ -10,9 +10,9 @@ use proto::record::{
 use tree::code::Code;
 
 use super::*;
-use crate::core::frames::{self, REQUEST_HEADER_LEN, SYNC_XID};
+use crate::core::frames::{self, PROBE_XID, REQUEST_HEADER_LEN, SYNC_XID};
 use crate::core::portable::AUTH_BYTES_MAX;
-use crate::core::requests::{BYTES_MAX, REQUESTS_MAX};
+use crate::core::requests::{BYTES_MAX, REPEATS_MAX, REQUESTS_MAX};
 use crate::core::watches::BATCH_BYTES_MAX;
 use crate::core::{Action, Links, Settings};
 
@@ -532,5 +532,51 @@ fn a_session_that_its_own_abandoned_handshake_may_have_displaced_moves_again() {
         assert_eq!(rig.session.deadline(), None, "the move has ended");
         rig.run(Session::on_member_closed);
         assert_eq!(rig.session.close_reason(), expected);
+    }
+}
+
+/// Regression: the first move went to a member of a deposed ZooKeeper leader. The second asked only for the repeated copy.
+#[test]
+fn a_move_asks_for_every_copy_of_a_write_and_their_number_is_bounded() {
+    for moves in [1, REPEATS_MAX] {
+        let mut rig = Rig::new(RINGKEEPER);
+        let first_xid = rig.send(&write(1, "/a"));
+        for _ in 0..moves {
+            rig.run(|session, cx| session.start_move(MoveCause::MemberClosed, None, cx));
+            rig.attach();
+            rig.receive(&reply(xid::SET_WATCHES, 100));
+        }
+        rig.kill_member();
+        if moves == REPEATS_MAX {
+            assert_eq!(rig.session.close_reason(), Some(CloseReason::NotMovable));
+            continue;
+        }
+        let sent = rig.attach();
+        assert!(decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..]).unwrap().write_xids.contains(&first_xid));
+        rig.receive(&reply(first_xid, 101));
+        rig.receive(&reply(xid::SET_WATCHES, 101));
+        assert_eq!((&rig.wires.to_client[..], rig.wires.to_member.len()), (&[reply(1, 101)][..], 0));
+    }
+}
+
+/// Regression: the replay began before the auth packet, and reported changes that the client had no right to see.
+#[test]
+fn a_replay_begins_after_the_last_auth_packet_or_the_connection_closes() {
+    for is_probe_answered in [true, false] {
+        let mut rig = Rig::new(RINGKEEPER);
+        rig.call(&watch_recursively(), 20);
+        rig.send(&auth(b"a"));
+        rig.receive(&reply(xid::AUTH, 0));
+        if is_probe_answered {
+            rig.receive(&reply(PROBE_XID, 30));
+        }
+        rig.kill_member();
+        assert_eq!(rig.wires.to_client, [reply(xid::AUTH, 0)]);
+        if is_probe_answered {
+            let sent = rig.attach();
+            assert_eq!(decode::<ResumeRequest<'_>>(&sent[0][REQUEST_HEADER_LEN..]).unwrap().watches.relative_zxid, 30);
+        } else {
+            assert_eq!(rig.session.close_reason(), Some(CloseReason::NoHistory));
+        }
     }
 }
