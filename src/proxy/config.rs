@@ -11,7 +11,7 @@ use std::thread;
 use rustls::{ClientConfig, ServerConfig};
 use tls::settings::{ClientAuth, TlsRules};
 
-use crate::core::Settings;
+use crate::core::{EnsembleChoice, Settings};
 use crate::options::{Flags, Options};
 
 /// The most threads that the proxy starts by default. Each has its own health connections.
@@ -26,6 +26,8 @@ pub struct Config {
     secure: Option<[Arc<ServerConfig>; 2]>,
     /// TLS towards members.
     pub(crate) member_tls: Option<Arc<ClientConfig>>,
+    /// The ensemble that the servers belong to. A reload keeps it, unless it replaces all servers.
+    pub(crate) ensemble: EnsembleChoice,
 }
 
 impl Config {
@@ -53,7 +55,11 @@ impl Config {
             ("runtime", keep(&mut new.runtime, &old.runtime)),
         ];
         let ignored = changes.into_iter().filter_map(|(name, has_changed)| has_changed.then_some(name)).collect();
-        Ok((Config::new(self.flags.clone(), self.file.clone(), new)?, ignored))
+        let mut config = Config::new(self.flags.clone(), self.file.clone(), new)?;
+        if config.options.server.iter().any(|new| old.server.iter().any(|old| old.address == new.address)) {
+            config.ensemble = self.ensemble.clone();
+        }
+        Ok((config, ignored))
     }
 
     fn new(flags: Flags, file: Option<PathBuf>, mut options: Options) -> Result<Config, String> {
@@ -66,7 +72,8 @@ impl Config {
         let member_tls = options.tls.as_deref().map(|trusted| {
             tls::files::client(trusted, options.tls_key.as_deref(), options.tls_password_file.as_deref()).map(Arc::new)
         });
-        Ok(Config { secure: secure(&options)?, member_tls: member_tls.transpose()?, flags, file, options })
+        let ensemble = EnsembleChoice::default();
+        Ok(Config { secure: secure(&options)?, member_tls: member_tls.transpose()?, ensemble, flags, file, options })
     }
 
     /// Returns the number of threads that serve clients.

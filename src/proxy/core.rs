@@ -23,7 +23,7 @@ use ids::Millis;
 
 pub use fuzz::fuzz_proxy_session;
 pub use health::Status;
-pub use pool::{Action, MemberReport, Pool};
+pub use pool::{Action, EnsembleChoice, MemberReport, Pool};
 pub use session::{Offer, Session};
 pub use stats::{CloseReason, MoveCause, Stats};
 

@@ -14,6 +14,7 @@ use runtime::Task;
 
 use crate::admission::{Admission, Ticket};
 use crate::config::Config;
+use crate::core::Status;
 use crate::greeting;
 use crate::members::{Hosts, Membership};
 use crate::metrics::{Rejection, Report};
@@ -24,6 +25,8 @@ use crate::worker::Worker;
 const LIST_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the thread checks for a reason to derive the member list again.
 const LIST_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long no member may be in step before the configured servers are tried again. It outlasts an ordinary election.
+const FALL_BACK_AFTER: Duration = Duration::from_secs(1);
 
 /// A message to a thread. The mailbox is bounded by the limits on client and HTTP connections.
 pub enum Message {
@@ -132,28 +135,48 @@ async fn check_health(worker: Rc<Worker>) {
     }
 }
 
-/// Keeps the pool's member list current.
+/// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
+/// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
-    let mut current = Vec::new();
+    let (mut current, mut in_step_at) = (Vec::new(), Instant::now());
     loop {
-        let list = derive_list(&worker).await;
-        if list != current {
-            let names: Vec<_> = list.iter().map(|server| server.address.to_string()).collect();
-            let weighted: Vec<_> = names.iter().zip(&list).map(|(name, server)| (&**name, server.weight)).collect();
-            tracing::info!(members = names.join(","), "using a new member list");
-            worker.pool.borrow_mut().set_members(&weighted, worker.now());
-            worker.perform_actions();
-            current = list;
-        }
+        let config = Arc::clone(&worker.config());
+        let members = derive_list(&worker, &config).await;
         let refresh_at = Instant::now() + LIST_REFRESH_INTERVAL;
-        while !worker.take_stale_list() && Instant::now() < refresh_at {
+        loop {
+            if is_any_in_step(&worker, &members) {
+                in_step_at = Instant::now();
+            }
+            let is_missing = |server: &&Server| members.iter().all(|member| member.address != server.address);
+            let fallback = config.options.server.iter().filter(|_| in_step_at.elapsed() >= FALL_BACK_AFTER);
+            let list: Vec<_> = members.iter().chain(fallback.filter(is_missing)).cloned().collect();
+            let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
+            if is_new_choice || list != current {
+                set_members(&worker, &list);
+                current = list;
+            }
             runtime::sleep(LIST_POLL_INTERVAL).await;
+            if worker.take_stale_list() || Instant::now() >= refresh_at {
+                break;
+            }
         }
     }
 }
 
-async fn derive_list(worker: &Worker) -> Vec<Server> {
-    let config = Arc::clone(&worker.config());
+fn is_any_in_step(worker: &Worker, servers: &[Server]) -> bool {
+    let is_listed = |name: &str| servers.iter().any(|server| server.address.to_string() == name);
+    worker.pool.borrow().members().any(|member| member.status == Status::InStep && is_listed(&member.name))
+}
+
+fn set_members(worker: &Rc<Worker>, list: &[Server]) {
+    let names: Vec<_> = list.iter().map(|server| server.address.to_string()).collect();
+    let weighted: Vec<_> = names.iter().zip(list).map(|(name, server)| (&**name, server.weight)).collect();
+    tracing::info!(members = names.join(","), "using a new member list");
+    worker.pool.borrow_mut().set_members(&weighted, worker.now());
+    worker.perform_actions();
+}
+
+async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
     let options = &config.options;
     if options.fixed_members {
         return options.server.clone();

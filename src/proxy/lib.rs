@@ -5,7 +5,7 @@
 //!
 //! - [`options`] defines the settings, and [`config`] validates them and reads the certificates.
 //! - [`service`] starts, reloads and stops the threads. Each runs an `event_loop` with a `worker`'s state, and shares
-//!   only the connection counts of `admission` with the others.
+//!   only the connection counts of `admission` and the ensemble id with the others.
 //! - A client's task starts in `greeting` and continues in `relay`, on its `sockets`.
 //! - `memory` bounds the buffers of all clients.
 //! - `link` is a connection to a member, which `dialer` opens with an address from `resolver`.

@@ -9,7 +9,9 @@
 use ids::Millis;
 use proto::jute::decode;
 use proto::opcode::OpCode;
-use proto::record::{ConnectResponse, GetDataRequest, GetDataResponse, ProxyHello, ProxyWelcome, ReplyHeader, xid};
+use proto::record::{
+    ConnectResponse, GetDataRequest, GetDataResponse, ProxyEnsemble, ProxyHello, ProxyWelcome, ReplyHeader, xid,
+};
 use tree::code::Code;
 
 use super::frames::{self, Credentials, REPLY_HEADER_LEN, SYNC_XID};
@@ -22,7 +24,7 @@ pub const RECONNECT_AFTER_MS: i64 = 5_000;
 /// The pause before connecting to a member that closed the connection.
 pub const RETRY_PAUSE_MS: i64 = 250;
 
-/// The pause between handshakes with a member that requires authentication.
+/// The pause between handshakes with a member that requires authentication, or that belongs to another ensemble.
 const HANDSHAKE_INTERVAL_MS: i64 = 1_000;
 
 const CONFIG_PATH: &str = "/zookeeper/config";
@@ -35,7 +37,8 @@ pub enum Status {
     Unknown,
     /// The member is in step with a leader.
     InStep,
-    /// The member closed or refused the connection: it is down, has no leader, or is being drained.
+    /// The member closed or refused the connection: it is down, has no leader, or is being drained. A member of another
+    /// ensemble has this status too.
     Refusing,
     /// A check is overdue.
     Silent,
@@ -48,7 +51,7 @@ pub enum Output {
     Send(Vec<u8>),
     Disconnect,
     /// The member has accepted the session. ZooKeeper sends no welcome.
-    Welcome(Option<ProxyWelcome>),
+    Welcome(Option<ProxyWelcome>, Option<ProxyEnsemble>),
     /// The text of the ensemble's configuration.
     Config(String),
 }
@@ -143,6 +146,17 @@ impl HealthCheck {
         (self.waiting_since, self.steady_since, self.requires_auth, self.zxid) = (None, None, false, 0);
     }
 
+    /// Ends the connection to a server of another ensemble, because its name may soon lead to another address. Returns
+    /// whether there was one.
+    pub fn reject(&mut self, now: Millis) -> bool {
+        let has_answered = self.link == Link::Open || self.status == Status::InStep;
+        if has_answered {
+            self.on_closed(now);
+            self.link = Link::Closed { until: now.plus(HANDSHAKE_INTERVAL_MS) };
+        }
+        has_answered
+    }
+
     pub fn on_frame(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         let understood = match self.link {
             Link::Closed { .. } => Some(()),
@@ -162,7 +176,7 @@ impl HealthCheck {
             return has_expired.then(|| self.connect(now, out));
         };
         (self.credentials, self.link) = (credentials, Link::Open);
-        out.push(Output::Welcome(ProxyWelcome::find(frame)));
+        out.push(Output::Welcome(ProxyWelcome::find(frame), ProxyEnsemble::find(frame)));
         if self.requires_auth {
             self.on_answer_without_auth(prompt_ms, now, out);
         } else {

@@ -5,6 +5,7 @@
 //!
 //! Invariant: a session is counted on exactly the member to which it has a connection.
 
+mod ensemble;
 mod sessions;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -12,11 +13,14 @@ use std::rc::Rc;
 
 use client::balance::Balancer;
 use ids::Millis;
+use proto::record::ProxyEnsemble;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::health::{HealthCheck, Output, Status};
 use super::{SessionKey, Settings, Stats, Target};
+pub use ensemble::EnsembleChoice;
+use ensemble::Survey;
 
 /// A member is steady if its answers have been prompt for this many check intervals.
 const STEADY_INTERVALS: i64 = 2;
@@ -74,6 +78,12 @@ pub(super) struct Member {
     /// Whether the member keeps recent results and events.
     pub replays: bool,
     pub proxy_protocol_port: Option<u16>,
+    /// The ensemble that the member named in its last handshake. `None` before the first.
+    ensemble: Option<ProxyEnsemble>,
+    /// Whether that is not the proxy's ensemble, or may not be.
+    is_foreign: bool,
+    /// The configuration that the member has reported, until it is known whether the member is foreign.
+    config: Option<String>,
 }
 
 /// The members of an ensemble, as one thread of the proxy sees them.
@@ -81,6 +91,9 @@ pub struct Pool {
     pub(super) settings: Settings,
     pub(super) stats: Stats,
     members: Vec<Member>,
+    choice: EnsembleChoice,
+    /// `None` once enough members have named their ensemble.
+    survey: Option<Survey>,
     balancer: Balancer,
     random: SmallRng,
     /// The planned moves that may start, in thousandths.
@@ -96,6 +109,8 @@ impl Pool {
             settings,
             stats: Stats::default(),
             members: Vec::new(),
+            choice: EnsembleChoice::default(),
+            survey: Some(Survey::default()),
             random: SmallRng::seed_from_u64(seed),
             move_credit: 0,
             actions: VecDeque::new(),
@@ -152,7 +167,7 @@ impl Pool {
 
     /// Returns whether a member that is in step with a leader can take new sessions.
     pub fn is_ready(&self) -> bool {
-        self.has_member(|member| member.is_in_step())
+        self.survey.is_none() && self.has_member(|member| member.is_in_step())
     }
 
     /// Returns a member for a connection without a session, such as a four-letter command.
@@ -190,13 +205,15 @@ impl Pool {
                 Output::Connect => self.actions.push_back(Action::Connect(name)),
                 Output::Send(frame) => self.actions.push_back(Action::Send(name, frame)),
                 Output::Disconnect => self.actions.push_back(Action::Disconnect(name)),
-                // A removed member may belong to another ensemble.
-                Output::Config(_) if self.members[at].weight == 0 => {}
-                Output::Config(text) => self.actions.push_back(Action::Config(name, text)),
-                Output::Welcome(welcome) => self.on_welcome(&name, welcome),
+                Output::Config(text) => self.members[at].config = Some(text),
+                Output::Welcome(welcome, ensemble) => {
+                    self.on_welcome(&name, welcome);
+                    self.members[at].ensemble = ensemble.or(Some(ProxyEnsemble::UNKNOWN));
+                }
             }
         }
         self.judge(at, before, now);
+        self.review_ensemble(now);
         result
     }
 
@@ -261,6 +278,9 @@ impl Member {
             has_extension: None,
             replays: false,
             proxy_protocol_port: None,
+            ensemble: None,
+            is_foreign: false,
+            config: None,
         }
     }
 
@@ -273,7 +293,10 @@ impl Member {
     }
 
     fn is_usable(&self, settings: &Settings) -> bool {
-        self.weight > 0 && !self.has_failed && !(settings.requires_extension && self.has_extension == Some(false))
+        self.weight > 0
+            && !self.has_failed
+            && !self.is_foreign
+            && !(settings.requires_extension && self.has_extension == Some(false))
     }
 
     fn target(&self) -> Target {
@@ -283,6 +306,7 @@ impl Member {
     fn log_status(&self) {
         let (member, sessions) = (&*self.name, self.sessions.len());
         match self.check.status {
+            _ if self.is_foreign => {}
             Status::Unknown => {}
             Status::InStep => tracing::info!(member, "member is in step with a leader"),
             Status::Refusing => tracing::warn!(member, sessions, "member is down, has no leader, or is being drained"),

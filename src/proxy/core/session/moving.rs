@@ -167,6 +167,9 @@ impl Session {
     fn step(&mut self, step: &mut Step, frame: &[u8], cx: &mut Context<'_>) -> Progress {
         let Some(portable) = self.portable.as_deref_mut() else { return Progress::GiveUp(CloseReason::NotMovable) };
         if let Step::Attaching = step {
+            if self.member.as_ref().is_some_and(|name| !cx.pool.accepts_answer(name, frame, cx.now)) {
+                return Progress::NextMember;
+            }
             return on_attached(portable, &self.requests, step, frame, cx);
         }
         let Ok(header) = decode::<ReplyHeader>(frame) else { return Progress::NextMember };

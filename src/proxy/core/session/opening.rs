@@ -30,6 +30,9 @@ impl Session {
             self.close(CloseReason::InvalidFrame, cx);
             return Offer::Taken;
         };
+        if cx.pool.defers(self.key) {
+            return Offer::Later;
+        }
         self.phase = Phase::Opening(Box::new(Opening {
             handshake: ProxyHello { is_health_check: false }.append_to(request),
             last_zxid_seen: request.last_zxid_seen,
@@ -56,9 +59,13 @@ impl Session {
     pub(super) fn on_opened(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         let (Phase::Opening(opening), Some(name)) = (&mut self.phase, &self.member) else { return };
         let Ok(response) = decode::<ConnectResponse<'_>>(frame) else { return self.open_on_next_member(cx) };
+        let granted = Credentials::granted(&response);
+        if !cx.pool.accepts_answer(name, frame, cx.now) || (granted.is_none() && !cx.pool.trusts_refusal(name)) {
+            return self.open_on_next_member(cx);
+        }
         let for_client =
             encode(&ConnectResponse { read_only: response.read_only.filter(|_| opening.knows_read_only), ..response });
-        let Some(credentials) = Credentials::granted(&response) else {
+        let Some(credentials) = granted else {
             cx.links.send_to_client(&[&for_client]);
             return self.close(CloseReason::ClosedByMember, cx);
         };

@@ -1,5 +1,7 @@
 //! Plays the client and the members of one session by hand. The simulator tests the core with real members.
 
+mod ensembles;
+
 use std::collections::BTreeMap;
 
 use proto::jute::encode;

@@ -1,0 +1,177 @@
+//! Keeps the pool with one ensemble, although a member's address may pass to a server of another.
+//!
+//! Members name their ensemble in each handshake. At the start, the pool *surveys* them, and new sessions wait. It then
+//! chooses the id that most members have named. A server that names another id, or is standalone, is *foreign*.
+//!
+//! Invariant: the choice never changes, and all pools of a proxy share it. A foreign server gets no session, and its
+//! configuration is ignored. A member that names no ensemble, as ZooKeeper does, is never foreign.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+
+use ids::Millis;
+use proto::record::ProxyEnsemble;
+use zab::origin::EnsembleId;
+
+use super::{Action, Member, Pool};
+use crate::core::{SessionKey, Status};
+
+/// How long the survey may wait for members that are not yet known to be silent.
+const SURVEY_MAX_MS: i64 = 2_000;
+
+/// The id of a proxy's ensemble. Clones share it, and the first pool that chooses one does so for all.
+#[derive(Clone, Debug, Default)]
+pub struct EnsembleChoice(Arc<OnceLock<EnsembleId>>);
+
+/// The wait for the members' first handshakes.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// `None` until the first member is checked.
+    ends_at: Option<Millis>,
+    /// The sessions whose handshake waits.
+    waiting: BTreeSet<SessionKey>,
+}
+
+impl Pool {
+    /// Uses `choice` from now on. If it is a new one, the members are surveyed again, so their list must be replaced in
+    /// the same turn. Returns whether it is.
+    pub(crate) fn set_choice(&mut self, choice: &EnsembleChoice) -> bool {
+        let is_new = !Arc::ptr_eq(&self.choice.0, &choice.0);
+        if is_new {
+            self.choice = choice.clone();
+            self.survey.get_or_insert_default().ends_at = None;
+        }
+        is_new
+    }
+
+    /// Returns whether a new session must wait for the survey. It is then woken at its end.
+    pub(in crate::core) fn defers(&mut self, key: SessionKey) -> bool {
+        let Some(survey) = &mut self.survey else { return false };
+        survey.waiting.insert(key);
+        true
+    }
+
+    /// Checks a member's answer to a session's handshake, and returns whether it comes from the proxy's ensemble. The
+    /// health check cannot vouch for that, because the member's name may have changed its address since.
+    pub(in crate::core) fn accepts_answer(&mut self, name: &str, frame: &[u8], now: Millis) -> bool {
+        let Some(at) = self.index_of(name) else { return true };
+        if let Some(ensemble) = ProxyEnsemble::find(frame).filter(|named| self.members[at].ensemble != Some(*named)) {
+            self.members[at].ensemble = Some(ensemble);
+            self.review_ensemble(now);
+        }
+        !self.members[at].is_foreign
+    }
+
+    /// Returns whether a member's report that a session has expired may reach the client. A foreign server reports that
+    /// for every session, and need not name its ensemble when it does.
+    pub(in crate::core) fn trusts_refusal(&self, name: &str) -> bool {
+        self.choice.0.get().is_none() || self.has_member(|member| *member.name == *name && member.is_in_step())
+    }
+
+    /// Draws the conclusions from the ensembles that the members have named.
+    pub(super) fn review_ensemble(&mut self, now: Millis) {
+        if self.choice.0.get().is_none() && self.is_surveying(now) {
+            return;
+        }
+        if let Some(survey) = self.survey.take() {
+            self.actions.extend(survey.waiting.into_iter().map(Action::Wake));
+        }
+        let is_disputed = self.choice.0.get().is_none() && self.choose();
+        let chosen = self.choice.0.get().copied();
+        for at in 0..self.members.len() {
+            let member = &mut self.members[at];
+            let is_foreign = match chosen {
+                Some(chosen) => {
+                    member.ensemble.is_some_and(|named| named != ProxyEnsemble::UNKNOWN) && member.id() != Some(chosen)
+                }
+                None => is_disputed && member.id().is_some(),
+            };
+            if is_foreign && !member.is_foreign {
+                member.log_foreign(chosen);
+            }
+            member.is_foreign = is_foreign;
+            let before = member.check.status;
+            if is_foreign && member.check.reject(now) {
+                self.actions.push_back(Action::Disconnect(Rc::clone(&member.name)));
+                self.judge(at, before, now);
+            }
+        }
+        self.report_configs(chosen);
+    }
+
+    /// Returns whether the members that have not answered yet could change the choice.
+    fn is_surveying(&mut self, now: Millis) -> bool {
+        let Some(survey) = &mut self.survey else { return false };
+        let ends_at = *survey.ends_at.get_or_insert(now.plus(SURVEY_MAX_MS));
+        let is_pending = |member: &Member| member.ensemble.is_none() && member.check.status == Status::Unknown;
+        let has_majority = self.count_answers().values().any(|count| 2 * count > self.listed().count());
+        now < ends_at && !has_majority && self.listed().any(is_pending)
+    }
+
+    /// Chooses the id that more members have named than any other, and than have named none. Returns whether members
+    /// have named different ids.
+    fn choose(&self) -> bool {
+        let counts = self.count_answers();
+        let is_ahead = |id, count| counts.iter().all(|(other, other_count)| other == id || other_count < count);
+        if let Some((&Some(id), members)) = counts.iter().find(|(id, count)| is_ahead(*id, *count))
+            && self.choice.0.set(id).is_ok()
+        {
+            tracing::info!(ensemble = %id, members, "using only the members of this ensemble from now on");
+        }
+        counts.keys().flatten().count() > 1
+    }
+
+    /// Counts the members that have answered, by the id that they have named.
+    fn count_answers(&self) -> BTreeMap<Option<EnsembleId>, usize> {
+        let mut counts = BTreeMap::new();
+        for member in self.listed().filter(|member| member.ensemble.is_some()) {
+            *counts.entry(member.id()).or_default() += 1;
+        }
+        counts
+    }
+
+    /// Passes on the configurations of the members that are most certain to belong to the ensemble.
+    fn report_configs(&mut self, chosen: Option<EnsembleId>) {
+        let has_witness = self.has_member(|member| member.is_in_step() && member.id() == chosen);
+        for member in &mut self.members {
+            // A removed member may belong to another ensemble too.
+            let is_trusted =
+                member.weight > 0 && !member.is_foreign && (member.id() == chosen || chosen.is_none() || !has_witness);
+            if let Some(text) = member.config.take().filter(|_| is_trusted) {
+                self.actions.push_back(Action::Config(Rc::clone(&member.name), text));
+            }
+        }
+    }
+
+    fn listed(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.weight > 0)
+    }
+}
+
+impl Member {
+    /// Returns the ensemble id that the member has named.
+    fn id(&self) -> Option<EnsembleId> {
+        let named = self.ensemble.filter(|named| ![ProxyEnsemble::UNKNOWN, ProxyEnsemble::STANDALONE].contains(named));
+        named.map(|named| EnsembleId::new(named.id.cast_unsigned()))
+    }
+
+    fn log_foreign(&self, chosen: Option<EnsembleId>) {
+        let (member, theirs) = (&*self.name, self.id().map_or_else(|| "none".to_owned(), |id| id.to_string()));
+        match chosen {
+            Some(ours) => tracing::error!(
+                member,
+                %ours,
+                %theirs,
+                "not using a server that belongs to another ensemble, or to none; if the ensemble was restored, \
+                 recovered or replaced, restart the proxy"
+            ),
+            None => tracing::error!(
+                member,
+                ensemble = %theirs,
+                "not using a member, because the addresses in --server lead to different ensembles and none has the \
+                 most; correct the list, or start more members"
+            ),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Which ensemble a pool chooses, and what a session does with the answers of another.
+
+use proto::record::ProxyEnsemble;
+
+use super::*;
+use crate::core::EnsembleChoice;
+
+const NAMES: [&str; 3] = ["a:1", "b:1", "c:1"];
+const UNKNOWN: i64 = ProxyEnsemble::UNKNOWN.id;
+const STANDALONE: i64 = ProxyEnsemble::STANDALONE.id;
+
+fn granted_by(id: i64) -> Vec<u8> {
+    ProxyEnsemble { id }.append_to(granted(RINGKEEPER))
+}
+
+fn new_pool(choice: &EnsembleChoice) -> Pool {
+    let mut pool = Pool::new(Settings::default(), 1);
+    pool.set_choice(choice);
+    pool.set_members(&NAMES.map(|name| (name, 1)), Millis::new(0));
+    pool
+}
+
+/// Answers the health checks of the first members in turn. `None` is a member that is down.
+fn answer(pool: &mut Pool, ids: &[Option<i64>], now: Millis) {
+    for (name, id) in NAMES.into_iter().zip(ids) {
+        match id {
+            Some(id) => [granted_by(*id), reply(SYNC_XID, 0)].iter().for_each(|it| pool.on_check_frame(name, it, now)),
+            None => pool.on_check_closed(name, now),
+        }
+    }
+}
+
+fn usable(pool: &Pool) -> [bool; 3] {
+    NAMES.map(|name| pool.is_ready() && pool.has_member(|member| *member.name == *name && member.is_in_step()))
+}
+
+#[test]
+fn the_ensemble_that_most_members_name_is_chosen() {
+    let cases: [(&[Option<i64>], _); 8] = [
+        (&[Some(1)], [false; 3]),
+        (&[Some(1), Some(1)], [true, true, false]),
+        (&[Some(1), Some(2), Some(2)], [false, true, true]),
+        (&[Some(1), None, None], [true, false, false]),
+        (&[Some(1), Some(2), None], [false; 3]),
+        (&[Some(1), Some(1), Some(UNKNOWN)], [true; 3]),
+        (&[Some(1), Some(UNKNOWN), Some(UNKNOWN)], [true; 3]),
+        (&[Some(STANDALONE), Some(1), Some(1)], [false, true, true]),
+    ];
+    for (ids, expected) in cases {
+        let mut pool = new_pool(&EnsembleChoice::default());
+        answer(&mut pool, ids, Millis::new(0));
+        assert_eq!(usable(&pool), expected, "{ids:?}");
+    }
+}
+
+#[test]
+fn a_third_member_ends_a_tie() {
+    let (mut pool, later) = (new_pool(&EnsembleChoice::default()), Millis::new(1_000));
+    answer(&mut pool, &[Some(1), Some(2), None], Millis::new(0));
+    for now in [later, later.plus(1_000)] {
+        pool.on_tick(now);
+        answer(&mut pool, &[Some(1), Some(2), Some(2)], now);
+    }
+    assert_eq!(usable(&pool), [false, true, true]);
+}
+
+#[test]
+fn all_pools_use_the_first_choice() {
+    let choice = EnsembleChoice::default();
+    let (mut first, mut second) = (new_pool(&choice), new_pool(&choice));
+    answer(&mut first, &[Some(1), Some(1)], Millis::new(0));
+    answer(&mut second, &[Some(2), Some(2), Some(1)], Millis::new(0));
+    assert_eq!(usable(&second), [false, false, true]);
+}
+
+/// The health connections still lead to the right members, but the names do not.
+#[test]
+fn a_client_receives_no_answer_of_another_ensemble() {
+    let refused = ConnectResponse::refused(Some(false));
+    let refused_by_other = ProxyEnsemble { id: 2 }.append_to(RINGKEEPER.unwrap().append_to(refused));
+    for (frame, is_checked) in [(granted_by(2), true), (refused_by_other, true), (encode(&refused), false)] {
+        let mut rig = Rig::new(RINGKEEPER);
+        rig.pool = new_pool(&EnsembleChoice::default());
+        answer(&mut rig.pool, &[Some(1); 3], rig.now);
+        while rig.pool.next_action().is_some() {}
+        rig.session = Session::new(SessionKey(1), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
+        rig.send(&encode(&ConnectRequest {
+            protocol_version: 0,
+            last_zxid_seen: 0,
+            timeout_ms: TIMEOUT_MS,
+            session_id: 7,
+            password: None,
+            read_only: None,
+        }));
+        let first = rig.member().unwrap();
+        if !is_checked {
+            rig.pool.on_check_closed(&first, rig.now);
+        }
+        rig.receive(&frame);
+        assert!(rig.wires.to_client.is_empty() && rig.member().is_some_and(|next| next != first));
+    }
+}
