@@ -18,7 +18,7 @@ use tree::session::password;
 use super::frames::{self, ClientOp};
 use super::proxied::{ProxyEvent, Reply, workload};
 use super::{CLIENT_PORT, Process, Report, Setup};
-use crate::check::{Answer, Call, CheckEvent, Path, Session, WriteId, Xid, Zxid};
+use crate::check::{Answer, Call, CheckEvent, Path, ROOT, Session, WriteId, Xid, Zxid};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -234,6 +234,11 @@ impl Client {
             self.phase = Phase::Disconnected(now);
             return self.dial(context);
         }
+        let late_auth_percent = self.late_auth_percent();
+        if late_auth_percent > 0 && self.outstanding.is_empty() && context.random().chance(late_auth_percent) {
+            self.is_authenticated = true;
+            return self.send_special(xid::AUTH, ClientOp::Auth, context);
+        }
         if context.is_quiet() && self.done >= REPLIES_TO_FINISH {
             // Stop sending. On a slow network, some request would otherwise always be outstanding.
             if self.outstanding.is_empty() && !std::mem::replace(&mut self.is_finished, true) {
@@ -254,6 +259,11 @@ impl Client {
         if now > self.sent_at + patience / 3 {
             self.send_special(xid::PING, ClientOp::Ping, context);
         }
+    }
+
+    /// Returns the chance that the connection authenticates in a step in which it has no outstanding request.
+    fn late_auth_percent(&self) -> usize {
+        self.setup.proxies.as_ref().filter(|_| !self.is_authenticated).map_or(0, |proxies| proxies.late_auth_percent)
     }
 
     /// Sends a request that has a reserved xid.
@@ -371,6 +381,10 @@ impl Client {
         if context.random().chance(SYNC_PERCENT) {
             self.send_op(ClientOp::Sync, context);
         }
+        if self.late_auth_percent() > 0 {
+            // Only this watch covers znodes that the connection cannot read yet.
+            self.send_op(ClientOp::AddWatch(ROOT, true), context);
+        }
     }
 
     fn on_reply(&mut self, frame: &[u8], context: &mut Context<'_, Process>) {
@@ -379,7 +393,10 @@ impl Client {
         let at = header.zxid as Zxid;
         self.last_zxid = self.last_zxid.max(header.zxid.max(0) as Zxid);
         match header.xid {
-            xid::AUTH => return assert_eq!(header.err, 0, "authentication cannot fail"),
+            xid::AUTH => {
+                assert_eq!(header.err, 0, "authentication cannot fail");
+                return self.report(|| ProxyEvent::Authenticated, context);
+            }
             xid::PING => {
                 return self.report(|| ProxyEvent::Reply(Reply::decode(0, ClientOp::Ping, header, body)), context);
             }

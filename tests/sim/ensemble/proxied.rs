@@ -37,8 +37,10 @@ pub struct ProxySetup {
     pub ring_bytes: usize,
     /// The percentage of client connections that bypass the proxies.
     pub direct_percent: usize,
-    /// The percentage of notifications, and of frames during a move, after which the connection to the server breaks.
+    /// The percentage of notifications, and of frames during a move or an authentication, after which the connection to the server breaks.
     pub break_percent: usize,
+    /// The percentage of idle steps in which a client that has not authenticated does so.
+    pub late_auth_percent: usize,
     /// The injected bug, if any.
     pub bug: Option<ProxyBug>,
 }
@@ -53,6 +55,10 @@ pub enum ProxyEvent {
         /// Whether the connection authenticates before its first request.
         is_authenticated: bool,
     },
+    /// The proxy sends the client's unanswered auth packet to this server.
+    AuthForwarded(NodeId),
+    /// The client receives the reply to an auth packet.
+    Authenticated,
     /// The client receives a reply.
     Reply(Reply),
     /// The client receives a watch notification.

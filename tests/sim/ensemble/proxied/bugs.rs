@@ -7,6 +7,9 @@ use proto::record::{ExistsRequest, ProxyHello, RESUME_OP, ReplyHeader, RequestHe
 
 use crate::ensemble::frames::split;
 
+/// The xid of the read with which a proxy learns the zxid of an auth packet.
+pub(super) const PROBE_XID: i32 = -10;
+
 /// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyBug {
@@ -22,19 +25,22 @@ pub enum ProxyBug {
     RepeatsEvents,
     /// A move does not repeat the auth packets.
     ForgetsAuth,
+    /// A move replays changes from before an auth packet with its identity.
+    BackdatesAuth,
     /// A session moves although its member closed the connection deliberately.
     TakesSessionBack,
 }
 
 impl ProxyBug {
     /// Every bug.
-    pub const ALL: [ProxyBug; 7] = [
+    pub const ALL: [ProxyBug; 8] = [
         ProxyBug::RepeatsWrites,
         ProxyBug::SkipsSync,
         ProxyBug::RepeatsReads,
         ProxyBug::LosesEvents,
         ProxyBug::RepeatsEvents,
         ProxyBug::ForgetsAuth,
+        ProxyBug::BackdatesAuth,
         ProxyBug::TakesSessionBack,
     ];
 
@@ -95,6 +101,9 @@ impl Tamperer {
     /// Returns what the session receives instead of a member's frame.
     pub fn on_member_frame(&mut self, frame: Vec<u8>) -> Option<Vec<u8>> {
         let Ok(header) = decode::<ReplyHeader>(&frame) else { return Some(frame) };
+        if header.xid == PROBE_XID && self.bug == Some(ProxyBug::BackdatesAuth) {
+            return Some(encode(&ReplyHeader { zxid: 0, ..header }));
+        }
         if header.xid == xid::NOTIFICATION {
             self.notified = header.zxid;
         }

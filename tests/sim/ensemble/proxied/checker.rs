@@ -10,7 +10,7 @@ use super::events::{Gap, Watcher};
 use super::replies::Truth;
 use crate::check::history::History;
 use crate::check::state::State;
-use crate::check::{Change, Session};
+use crate::check::{Change, Session, Zxid};
 use crate::ensemble::checker::EnsembleChecker;
 use crate::ensemble::{Process, Report};
 use crate::faults::Crash;
@@ -27,13 +27,18 @@ pub struct ProxyChecker {
     /// Whether the proxies must hide all faults from the clients.
     is_seamless: bool,
     connections: BTreeMap<StreamId, Transcript>,
+    /// The last committed transaction that each server has applied.
+    applied: BTreeMap<NodeId, Zxid>,
 }
 
 /// What one client connection received.
 #[derive(Default)]
 struct Transcript {
     session: Session,
+    /// Whether the connection authenticated before its first request.
     is_authenticated: bool,
+    /// A transaction that its server had applied before it received the auth packet.
+    auth_after: Zxid,
     received: Vec<ProxyEvent>,
     gaps: Vec<Gap>,
 }
@@ -41,7 +46,7 @@ struct Transcript {
 impl ProxyChecker {
     /// Creates a checker. If `is_seamless` is set, no client may lose its connection or its session.
     pub fn new(ensemble: EnsembleChecker, proxies: Range<NodeId>, is_seamless: bool) -> ProxyChecker {
-        ProxyChecker { ensemble, proxies, is_seamless, connections: BTreeMap::new() }
+        ProxyChecker { ensemble, proxies, is_seamless, connections: BTreeMap::new(), applied: BTreeMap::new() }
     }
 
     /// Checks every connection against the complete history.
@@ -73,7 +78,10 @@ impl ProxyChecker {
             ProxyEvent::Opened { session, is_authenticated } => {
                 (transcript.session, transcript.is_authenticated) = (session, is_authenticated);
             }
-            ProxyEvent::Reply(_) | ProxyEvent::Notified { .. } => transcript.received.push(event),
+            ProxyEvent::AuthForwarded(node) => transcript.auth_after = self.applied.get(&node).copied().unwrap_or(0),
+            ProxyEvent::Authenticated | ProxyEvent::Reply(_) | ProxyEvent::Notified { .. } => {
+                transcript.received.push(event)
+            }
             ProxyEvent::Lost if self.is_seamless => {
                 return Err(format!("seamless: session {:#x} lost its connection c{}", transcript.session, conn.0));
             }
@@ -89,8 +97,12 @@ impl Transcript {
     fn check(&self, history: &History, truth: &Truth<'_>) -> Result<(), String> {
         let mut watcher = Watcher::new(history, truth.state, &self.gaps, self.is_authenticated);
         self.received.iter().try_for_each(|event| match *event {
+            ProxyEvent::Authenticated => {
+                watcher.on_authenticated(self.auth_after);
+                Ok(())
+            }
             ProxyEvent::Reply(ref reply) => {
-                truth.check(self.session, self.is_authenticated, reply)?;
+                truth.check(self.session, watcher.is_authenticated(), reply)?;
                 watcher.on_reply(reply)
             }
             ProxyEvent::Notified { zxid, kind, path } => watcher.on_event(zxid, kind, path),
@@ -101,6 +113,11 @@ impl Transcript {
 
 impl Checker<Process> for ProxyChecker {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
+        match &report {
+            Report::Applied { txn, is_standing: true } => _ = self.applied.insert(node, txn.zxid),
+            Report::StateLoaded { .. } => _ = self.applied.remove(&node),
+            _ => {}
+        }
         match report {
             Report::Proxied(conn, event) => self.on_event(conn, event),
             report => self.ensemble.on_report(at, node, report),

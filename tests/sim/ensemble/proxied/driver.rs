@@ -14,13 +14,13 @@ use proto::record::{ReplyHeader, RequestHeader, SetWatches, xid};
 use proxy::core::{self, Action, Links, Offer, Pool, Session, SessionKey, Stats, Target};
 use zab::config::EnsembleConfig;
 
-use super::bugs::{ProxyBug, Tamperer};
+use super::bugs::{PROBE_XID, ProxyBug, Tamperer};
 use super::link::{Link, with_length};
 use super::{ProxyEvent, ProxySetup};
 use crate::check::Zxid;
 use crate::ensemble::frames::{next_frame, split};
 use crate::ensemble::write_ids::WriteIds;
-use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, log_capture};
+use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, log_capture, node_of};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
@@ -57,6 +57,8 @@ struct Sockets {
     unanswered: Vec<(i32, bool)>,
     /// Whether the client has received its handshake.
     is_open: bool,
+    /// Whether the client has received the reply to an auth packet.
+    is_authenticated: bool,
     /// Whether a plain setWatches is unanswered.
     is_in_gap: bool,
     /// Whether the session has connected again, and has not taken a client's frame since.
@@ -141,6 +143,7 @@ impl Proxy {
             sent: 0,
             unanswered: Vec::new(),
             is_open: false,
+            is_authenticated: false,
             write_ids: self.write_ids.clone(),
             is_in_gap: false,
             is_moving: false,
@@ -175,7 +178,8 @@ impl Proxy {
         while let Some(sockets) = self.sockets(client)
             && let Some(frame) = sockets.next_member_frame(conn, context)
         {
-            let is_delicate = sockets.is_moving || xid_of(&frame) == Some(xid::NOTIFICATION);
+            let is_delicate =
+                sockets.is_moving || matches!(xid_of(&frame), Some(xid::NOTIFICATION | xid::AUTH | PROBE_XID));
             if let Some(frame) = sockets.tamperer.on_member_frame(frame) {
                 self.call(client, context, |session, cx| session.on_member_frame(&frame, cx));
             }
@@ -298,13 +302,14 @@ impl Links for Wires<'_, '_> {
     fn send_to_client(&mut self, parts: &[&[u8]]) {
         let (sockets, frame) = (&mut *self.sockets, parts.concat());
         sockets.is_open = true;
+        sockets.is_authenticated |= xid_of(&frame) == Some(xid::AUTH);
         sockets.unanswered.retain(|(xid, _)| Some(*xid) != xid_of(&frame));
         self.context.send(sockets.client, with_length(&frame));
     }
 
     fn send_to_member(&mut self, parts: &[&[u8]]) {
         let (sockets, frame) = (&mut *self.sockets, parts.concat());
-        let (_, link) = sockets.member.as_mut().expect("a session connects before it sends");
+        let (name, link) = sockets.member.as_mut().expect("a session connects before it sends");
         sockets.sent += 1;
         if sockets.sent == 1 {
             return link.send(&sockets.tamperer.on_handshake(frame), self.context);
@@ -313,6 +318,9 @@ impl Links for Wires<'_, '_> {
         if let Some((client_xid, is_sent)) = sockets.unanswered.iter_mut().find(|entry| header.xid > 0 && !entry.1) {
             *is_sent = true;
             sockets.write_ids.on_forwarded(sockets.client, *client_xid, header.xid);
+        }
+        if let Some(node) = node_of(name).filter(|_| header.xid == xid::AUTH && !sockets.is_authenticated) {
+            self.context.report(Report::Proxied(sockets.client, ProxyEvent::AuthForwarded(node)));
         }
         if header.op == OpCode::SetWatches.to_wire() {
             let SetWatches { relative_zxid, .. } = decode(body).expect("the proxy sends a valid request");

@@ -3,6 +3,9 @@
 //!
 //! A move without history leaves a *gap*, for which setWatches reports less. It reports each changed one-shot watch once,
 //! without a zxid, in any order and with the type of the net change. It misses a znode that was created and deleted.
+//!
+//! A connection receives no event of a private znode that changed before it authenticated. The reply to an auth packet
+//! has no zxid, so such events are optional until the next reply.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +42,8 @@ pub struct Watcher<'a> {
     history: &'a History,
     state: &'a State,
     gaps: &'a [Gap],
-    is_authenticated: bool,
+    /// Changes of private znodes may be reported after the first zxid, and must be reported after the second.
+    private_after: (Option<Zxid>, Option<Zxid>),
     watches: BTreeSet<(Path, Watch)>,
     /// The highest zxid that the connection has seen, and the events up to there that may still arrive.
     seen: Zxid,
@@ -49,7 +53,18 @@ pub struct Watcher<'a> {
 impl<'a> Watcher<'a> {
     /// Creates the state of a new connection.
     pub fn new(history: &'a History, state: &'a State, gaps: &'a [Gap], is_authenticated: bool) -> Watcher<'a> {
-        Watcher { history, state, gaps, is_authenticated, watches: BTreeSet::new(), seen: 0, pending: Vec::new() }
+        let private_after = (is_authenticated.then_some(0), is_authenticated.then_some(0));
+        Watcher { history, state, gaps, private_after, watches: BTreeSet::new(), seen: 0, pending: Vec::new() }
+    }
+
+    /// Returns whether the connection has authenticated.
+    pub fn is_authenticated(&self) -> bool {
+        self.private_after.0.is_some()
+    }
+
+    /// Handles the reply to an auth packet, which its server received after it had applied `applied`.
+    pub fn on_authenticated(&mut self, applied: Zxid) {
+        self.private_after.0.get_or_insert(applied.max(self.seen));
     }
 
     /// Handles a reply.
@@ -59,6 +74,9 @@ impl<'a> Watcher<'a> {
     pub fn on_reply(&mut self, reply: &Reply) -> Result<(), String> {
         if self.history.last_upto(self.seen) > reply.zxid {
             return Err(format!("going back: {reply:x?} arrived after {:#x}", self.seen));
+        }
+        if self.is_authenticated() {
+            self.private_after.1.get_or_insert(reply.zxid);
         }
         self.advance(reply.zxid);
         self.skip(self.pending.len()).map_err(|error| format!("{error} before {reply:x?}"))?;
@@ -136,12 +154,13 @@ impl<'a> Watcher<'a> {
                 gap.after < event.zxid && event.zxid <= upto && self.state.stat(event.path, upto).is_none()
             })
         };
-        self.firing(event).any(|watch| watch != Watch::Exist || !self.gaps.iter().any(hides))
+        is_readable(event, self.private_after.1)
+            && self.firing(event).any(|watch| watch != Watch::Exist || !self.gaps.iter().any(hides))
     }
 
     /// Returns the watches that report an event.
-    fn firing(&self, Trigger { kind, path, .. }: Trigger) -> impl Iterator<Item = Watch> {
-        let is_readable = self.is_authenticated || !PRIVATE.contains(&path);
+    fn firing(&self, event: Trigger) -> impl Iterator<Item = Watch> {
+        let (Trigger { kind, path, .. }, is_readable) = (event, is_readable(event, self.private_after.0));
         let recursive = [path, ROOT].map(|path| (path, Watch::Recursive));
         let own = one_shots(kind).iter().chain(&[Watch::Persistent]).map(move |watch| (path, *watch));
         own.chain(recursive.into_iter().filter(move |_| kind != ChildrenChanged))
@@ -166,6 +185,10 @@ impl<'a> Watcher<'a> {
         };
         is_watched && self.pending.iter().chain(self.state.triggers(self.seen, Zxid::MAX)).any(is_cause)
     }
+}
+
+fn is_readable(event: Trigger, private_after: Option<Zxid>) -> bool {
+    !PRIVATE.contains(&event.path) || private_after.is_some_and(|after| event.zxid > after)
 }
 
 /// Returns the one-shot watches that an event consumes.

@@ -79,6 +79,11 @@ fn a_move_that_loses_an_identity_is_found() {
 }
 
 #[test]
+fn an_event_from_before_an_authentication_is_found() {
+    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, &["extra event"]);
+}
+
+#[test]
 fn taking_a_session_back_is_found() {
     is_found(ProxyBug::TakesSessionBack, Profile::Calm, &["seamless", "session order", "late write"]);
 }

@@ -58,6 +58,7 @@ impl ProxyTrial {
             ring_bytes: RING_BYTES_MAX,
             direct_percent: 20,
             break_percent: 0,
+            late_auth_percent: 0,
             bug: self.bug,
         };
         let (setup, settings) = (&mut params.setup, &mut proxies.settings);
@@ -70,6 +71,8 @@ impl ProxyTrial {
             settings.pipelines_writes = random.chance(25) || self.bug == Some(ProxyBug::RepeatsReads);
             proxies.ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
             proxies.break_percent = random.pick(&[0, 2, 10]);
+            // A failure right after the reply to such an auth packet closes the connection.
+            proxies.late_auth_percent = random.pick(&[0, 10, 40]);
         }
         // A move can take the session from a client that has just reconnected, so seamless runs have only one of the two.
         match self.ensemble.profile {
