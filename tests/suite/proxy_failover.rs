@@ -1,9 +1,10 @@
 //! Clients behind `ringkeeper proxy` stay connected while members fail, and their sessions end only when they should.
 //!
 //! The real client libraries run the programs of `kept_clients`, which check their own histories. The submodules cover
-//! ZooKeeper members and thousands of sessions.
+//! ZooKeeper members, members of another ensemble, and thousands of sessions.
 
 mod cluster;
+mod foreign;
 mod java;
 mod spreading;
 
@@ -26,6 +27,9 @@ const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
 const SESSION_MOVED: i32 = -118;
 const PING_XID: i32 = -2;
+const AUTH_XID: i32 = -4;
+const ALL_PERMISSIONS: i32 = 31;
+const PERSISTENT_RECURSIVE: i32 = 1;
 
 /// Starts three members and a proxy. The members replace a frozen leader, but not one that a busy host delays.
 fn start(settings: Settings) -> Cluster {
@@ -49,6 +53,18 @@ fn interrupt_each_member(
         clients.expect_progress(&cluster.ensemble, &marker);
     }
     until("every session has moved", || cluster.moves() >= moves_before + LIBRARIES);
+}
+
+fn authenticate(session: &mut Session) {
+    let auth = Writer::new().int(AUTH_XID).int(opcode::AUTH).int(0).string("digest").string("amy:secret");
+    session.connection().send_frame(&auth.done());
+    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
+}
+
+/// Creates a znode that only the session's identities may read.
+fn create_private(session: &mut Session, path: &str) {
+    let own_acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("auth").string("").done();
+    session.call(opcode::CREATE, &Writer::new().string(path).string("").raw(&own_acl).int(0).done()).unwrap();
 }
 
 fn send_ping(session: &mut Session) {
@@ -170,4 +186,24 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
     assert_eq!(session.receive_reply().map(|reply| (reply.xid, reply.err)), Ok((PING_XID, 0)));
     // This fails if the ping is answered twice.
     session.sync();
+}
+
+/// Regression: the new member replayed the earlier change too, because the session could read it by then.
+#[test]
+fn a_move_reports_no_change_from_before_the_client_authenticated() {
+    let mut cluster = start(Settings::new());
+    let (follower, leader) = cluster.follower_and_leader();
+    let (mut owner, mut watcher) = (cluster.ensemble.session(leader), cluster.session_on(follower));
+    watcher.call(opcode::ADD_WATCH, &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done()).unwrap();
+    authenticate(&mut owner);
+    create_private(&mut owner, "/before");
+    cluster.ensemble.session(follower).sync();
+    authenticate(&mut watcher);
+    // The proxy's probe arrived with the auth packet, so the member answers it before this later sync.
+    cluster.ensemble.session(follower).sync();
+
+    cluster.ensemble.kill(follower);
+    create_private(&mut owner, "/after");
+    watcher.sync();
+    assert_eq!(watcher.events.iter().map(|event| &event.path).collect::<Vec<_>>(), ["/after"]);
 }

@@ -32,7 +32,8 @@ fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], s
     let receive = |stream: &mut TcpStream| {
         let mut len = [0; 4];
         stream.read_exact(&mut len)?;
-        let mut body = vec![0; u32::from_be_bytes(len) as usize];
+        // The proxy's check of its ports also sends bytes that are no frame.
+        let mut body = vec![0; usize::from(u16::try_from(u32::from_be_bytes(len)).map_err(io::Error::other)?)];
         stream.read_exact(&mut body).map(|()| body)
     };
     if has_header {
@@ -77,7 +78,12 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
     let (texts, syncs, has_header): (Vec<_>, _, _) =
         (texts.collect(), Arc::new(AtomicUsize::new(0)), arguments.contains("always"));
     let counter = Arc::clone(&syncs);
-    thread::spawn(move || imitate_member(listener.accept()?.0, has_header, &texts, &counter));
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (texts, counter) = (texts.clone(), Arc::clone(&counter));
+            thread::spawn(move || imitate_member(stream, has_header, &texts, &counter));
+        }
+    });
     let words = fill(&format!("--threads=1 --server {arguments}"));
     let proxy = Proxy::spawn(Command::new(BINARY), &words.split(' ').collect::<Vec<_>>());
     let mut expected: Vec<_> = expected.split(' ').map(fill).collect();
@@ -113,6 +119,12 @@ fn the_list_stays_if_it_is_fixed_or_unrelated_to_the_ensembles() {
     assert_list("A:P --fixed-members", &[(1, "A:1:2;P B:1:2;P")], "A:P");
     assert_list("A:P", &[(1, "B:1:2;P C:1:2;P")], "A:P");
     assert_list("A:P", &[(1, "invalid")], "A:P");
+}
+
+/// Regression: the proxy had replaced the only name that still led to the ensemble.
+#[test]
+fn the_configured_servers_return_while_no_listed_member_answers() {
+    assert_list("A:P,B:P", &[(1, "B:1:2;P C:1:2;P")], "A:P B:P C:P");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! An ensemble with a proxy in front of it, which has its default settings.
 
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::{io, thread};
 
 use support::client::{Handshake, Session};
 use support::ensemble::{Ensemble, Settings};
@@ -92,4 +93,22 @@ impl Cluster {
         self.proxy.send_signal("CONT");
         result
     }
+}
+
+/// Makes the server at `to` answer at the free address `from` too. It does not learn that a client has closed its
+/// connection, as if that packet were lost.
+pub fn forward(from: SocketAddr, to: SocketAddr) {
+    let listener = TcpListener::bind(from).expect("the address is free");
+    let relay = |client: TcpStream, server: TcpStream| {
+        thread::scope(|scope| {
+            scope.spawn(|| io::copy(&mut &client, &mut &server));
+            let _ = (io::copy(&mut &server, &mut &client), client.shutdown(Shutdown::Both));
+        });
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(to) else { return };
+            thread::spawn(move || relay(client, server));
+        }
+    });
 }

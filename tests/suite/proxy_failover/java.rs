@@ -6,19 +6,19 @@ use std::fs;
 use std::net::SocketAddr;
 
 use support::client::{Received, Session};
-use support::ensemble::Settings;
-use support::server::Kind;
+use support::ensemble::{Ensemble, Settings};
+use support::proxy::Proxy;
+use support::server::{Kind, free_address};
 use support::wire::{Reader, Stat, Writer, code, opcode};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, forward};
+use super::{ALL_PERMISSIONS, PERSISTENT_RECURSIVE, SEQUENTIAL, authenticate, create_private};
+use crate::commands::binary;
 use crate::reaping::until;
 use crate::under_test;
 
 /// The length of a value that stands out in a socket's queue, and still fits into its buffer.
 const LARGE_LEN: usize = 20_000;
-const AUTH_XID: i32 = -4;
-const ALL_PERMISSIONS: i32 = 31;
-const PERSISTENT_RECURSIVE: i32 = 1;
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 const DATA_CHANGED: i32 = 3;
@@ -27,6 +27,36 @@ const CHILDREN_CHANGED: i32 = 4;
 /// Starts an ensemble in which a frozen member causes no election.
 fn start(kinds: &[Kind]) -> Cluster {
     Cluster::start(kinds, Settings::new().property("ringkeeper.suspectAfterMs", 60_000))
+}
+
+/// Starts two Ringkeeper followers and a ZooKeeper leader, which is the last member.
+fn start_with_java_leader() -> Cluster {
+    let mut cluster = start(&[under_test(), under_test(), Kind::ZooKeeper395]);
+    while let leader @ (0 | 1) = cluster.ensemble.wait_for_agreement() {
+        cluster.ensemble.kill(leader);
+        cluster.ensemble.wait_for_leader();
+        cluster.ensemble.restart(leader);
+    }
+    cluster.wait_until_all_are_in_step();
+    cluster
+}
+
+/// Suspends the first member, which has this session, and sends it a sequential create.
+fn create_on_frozen_member(ensemble: &mut Ensemble, session: &mut Session) {
+    ensemble.stop(0);
+    let acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("world").string("anyone").done();
+    session.send(opcode::CREATE, &Writer::new().string("/job-").string("").raw(&acl).int(SEQUENTIAL).done());
+}
+
+/// Kills the ZooKeeper leader and resumes the first member. Returns the number of sequential znodes after the election.
+fn count_after_election(ensemble: &mut Ensemble) -> usize {
+    ensemble.kill(2);
+    ensemble.cont(0);
+    ensemble.wait_for_leader();
+    // This write follows all that the member has kept.
+    let mut session = ensemble.session(0);
+    session.set("/", b"", -1).unwrap();
+    session.children("/", false).unwrap().iter().filter(|name| name.starts_with("job-")).count()
 }
 
 fn send_large_set(session: &mut Session, path: &str) -> i32 {
@@ -62,11 +92,8 @@ fn one_shot_watches_and_digest_identities_move_between_java_members() {
     let (follower, leader) = cluster.follower_and_leader();
     let mut writer = cluster.ensemble.session(leader);
     let mut session = cluster.session_on(follower);
-    let auth = Writer::new().int(AUTH_XID).int(opcode::AUTH).int(0).string("digest").string("amy:secret");
-    session.connection().send_frame(&auth.done());
-    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
-    let own_acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("auth").string("").done();
-    session.call(opcode::CREATE, &Writer::new().string("/private").string("").raw(&own_acl).int(0).done()).unwrap();
+    authenticate(&mut session);
+    create_private(&mut session, "/private");
     for path in ["/changed", "/deleted", "/parent", "/unchanged"] {
         session.create(path, b"", 0).unwrap();
         session.exists(path, true).unwrap();
@@ -150,4 +177,30 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
     assert_eq!(take_events(&mut session), [("/node".to_owned(), DATA_CHANGED)]);
     assert_eq!(session.exists("/node", false), Ok(second));
     until("the recovered write is counted", || cluster.proxy.metric("recovered_writes_total") == 1);
+}
+
+/// Regression: the follower kept the old connection through the election, and forwarded its write to the next leader.
+#[test]
+fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
+    let (mut cluster, route) = (start_with_java_leader(), free_address());
+    forward(route, cluster.ensemble.address(0));
+    cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(1)], &["--fixed-members"]);
+    let mut session = cluster.session_on(0);
+    create_on_frozen_member(&mut cluster.ensemble, &mut session);
+    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
+    assert_eq!(count_after_election(&mut cluster.ensemble), 1);
+    // The members have closed their connections, which the proxy hides.
+    assert!(session.set("/", b"", -1).is_ok());
+}
+
+/// Regression: the same, without a proxy. The client had already seen that its write was not applied.
+#[test]
+fn a_write_that_its_client_abandoned_under_a_java_leader_is_not_applied_later() {
+    let mut ensemble = start_with_java_leader().ensemble;
+    let mut old = ensemble.session(0);
+    create_on_frozen_member(&mut ensemble, &mut old);
+    let mut new = ensemble.moved(&old, 2);
+    new.sync();
+    assert_eq!(new.children("/", false).unwrap(), ["zookeeper"]);
+    assert_eq!(count_after_election(&mut ensemble), 0);
 }
