@@ -291,6 +291,13 @@ impl Replica {
     fn handle_in_order(&mut self, message: ToReplica, now: Now) {
         let Some(message) = self.handle_as_local(message, now) else { return };
         match message {
+            ToReplica::Attach { origin, session, seen, is_password_right: true, .. } if self.is_lost(seen) => {
+                self.expire_after_loss(origin, session, seen, now);
+            }
+            // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
+            ToReplica::Attach { origin, session, moved_after: Some(seen), .. } if self.is_lost(seen) => {
+                self.post_to_core(origin.core, ToServe::Unknown { conn: origin.conn, session });
+            }
             message if !self.leads() => self.forward(message),
             ToReplica::Write(write) => self.write(&write, now),
             ToReplica::Open { asked, timeout_ms, seen } => self.open(asked, timeout_ms, seen, now),

@@ -102,6 +102,9 @@ impl Tree {
         hashes: Option<NodeHashes>,
         effects: &mut Effects,
     ) -> OpResult<'t> {
+        if txn.zxid.epoch() > self.last_zxid.epoch() {
+            self.record_gap(txn.zxid);
+        }
         let header = Header { session: txn.session, zxid: txn.zxid.to_wire(), time: txn.time };
         let result = match &txn.op {
             TxnOp::Multi(ops) => self.apply_multi(header, ops, effects),

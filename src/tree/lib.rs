@@ -81,6 +81,7 @@ mod check;
 mod descendants;
 pub mod digest;
 pub mod effects;
+mod gaps;
 pub mod node_hashes;
 pub mod node_ref;
 mod prefetch;

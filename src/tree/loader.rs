@@ -14,6 +14,7 @@ use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
 use crate::acl_table;
+use crate::gaps::{self, Gaps};
 use crate::hash::NumberMap;
 use crate::node_hashes::{NodeHasher, NodeHashes};
 use crate::path;
@@ -86,6 +87,10 @@ impl TreeLoader {
 
     /// Adds an ACL list under `key`.
     pub fn acl(&mut self, key: i64, list: &AclList) {
+        if key == gaps::ACL_KEY {
+            self.tree.gaps = Gaps::from_acl(list);
+            return;
+        }
         let number = self.tree.acls.intern(list);
         if let Some(old) = self.acl_numbers.insert(key, number) {
             self.tree.acls.release(old);

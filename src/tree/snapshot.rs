@@ -24,6 +24,7 @@ use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
 use crate::digest;
+use crate::gaps;
 use crate::idset::IdSet;
 use crate::path_cursor::PathCursor;
 use crate::stat::StatPersisted;
@@ -44,7 +45,7 @@ pub enum SnapshotItem<'a> {
         /// The negotiated timeout.
         timeout_ms: i32,
     },
-    /// An ACL list that nodes refer to by `key`.
+    /// An ACL list that nodes refer to by `key`. One list, which no node uses, stores the gaps in the zxids.
     Acl {
         /// The list's key, valid only within this snapshot.
         key: i64,
@@ -116,6 +117,7 @@ pub struct SnapshotHead {
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotRun {
     sessions: Vec<(i64, i32)>,
+    gaps: Option<AclList>,
     acl_next: u32,
     acl_bound: u32,
     cursor: NodeId,
@@ -194,6 +196,7 @@ impl SnapshotRun {
 
     fn is_done(&self) -> bool {
         self.sessions.is_empty()
+            && self.gaps.is_none()
             && self.acl_next == self.acl_bound
             && self.cursor == self.bound
             && self.queue.is_empty()
@@ -217,6 +220,7 @@ impl Tree {
         };
         self.snapshot = Some(Box::new(SnapshotRun {
             sessions,
+            gaps: self.gaps.to_acl(),
             acl_next: 0,
             acl_bound: self.acls.hold(),
             cursor: ROOT,
@@ -250,6 +254,8 @@ impl Tree {
             };
             if let Some((id, timeout_ms)) = run.sessions.pop() {
                 out(SnapshotItem::Session { id: SessionId::new(id), timeout_ms });
+            } else if let Some(list) = run.gaps.take() {
+                out(SnapshotItem::Acl { key: gaps::ACL_KEY, list: &list });
             } else if run.acl_next < run.acl_bound {
                 if let Some(list) = self.acls.get(run.acl_next) {
                     out(SnapshotItem::Acl { key: i64::from(run.acl_next), list });

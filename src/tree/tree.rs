@@ -16,6 +16,7 @@ use ids::{SessionId, Zxid};
 use crate::acl::{AclList, perms};
 use crate::acl_table::{self, AclTable};
 use crate::descendants::PendingCounts;
+use crate::gaps::Gaps;
 use crate::hash::{self, NumberMap, NumberSet};
 use crate::idset::IdSet;
 use crate::index::Index;
@@ -62,6 +63,7 @@ pub struct Tree {
     pub(crate) ttls: IdSet,
     pub(crate) quotas: QuotaPaths,
     pub(crate) last_zxid: Zxid,
+    pub(crate) gaps: Gaps,
     pub(crate) snapshot: Option<Box<SnapshotRun>>,
     pub(crate) listings: Listings,
     /// The most recently created node with a long path. The next one is usually its sibling or child.
@@ -110,6 +112,7 @@ impl Tree {
             ttls: IdSet::default(),
             quotas: QuotaPaths::default(),
             last_zxid: Zxid::ZERO,
+            gaps: Gaps::default(),
             snapshot: None,
             listings: Listings::default(),
             deep_cursor: PathCursor::default(),

@@ -1,5 +1,7 @@
 //! `ringkeeper recover` after a lost majority: its refusals, the documented steps, and members that return.
 
+mod lost_writes;
+
 use std::fs;
 use std::io::{self, Write};
 use std::net::TcpListener;
@@ -58,7 +60,7 @@ fn stop(ensemble: &mut Ensemble, index: usize) {
     (0..ensemble.size()).filter(|index| ensemble.is_running(*index)).for_each(|index| drop(ensemble.session(index)));
 }
 
-fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
+pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
     let starts = |ensemble: &Ensemble| ensemble.member(index).log().matches("listening for elections").count();
     let before = starts(ensemble);
     ensemble.spawn(index);

@@ -1,9 +1,10 @@
 //! The session lifecycle: creating, resuming, renewing, closing and expiring sessions.
 //!
 //! Invariant: one connection owns a session. A connection that presents the session's id and password becomes the
-//! owner, and the previous one is closed. A session that is closing can be neither used nor resumed.
+//! owner, and the previous one is closed. A session that is closing can be neither used nor resumed. A client
+//! that has seen a lost write cannot resume its session, because it may rely on that write, for example to hold a lock.
 
-use ids::{SessionId, Xid, Zxid};
+use ids::{Epoch, SessionId, Xid, Zxid};
 use tree::request::Request;
 use tree::session::SessionState;
 
@@ -103,6 +104,28 @@ impl Replica {
     /// Whether the client has seen a later zxid than this server has. It must then connect to another server.
     pub(super) fn is_ahead(&self, seen: Zxid) -> bool {
         seen.to_wire() > self.announced.max(self.applied_epoch_start()).to_wire()
+    }
+
+    /// Whether a client has seen a zxid that this server's history has passed over.
+    pub(super) fn is_lost(&self, seen: Zxid) -> bool {
+        let current = self.member.as_ref().map_or(Epoch::default(), |member| member.peer().epochs().current);
+        self.is_serving() && self.tree.borrow().has_lost(seen, current)
+    }
+
+    /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does not
+    /// close it, the session times out, because its client has given it up.
+    pub(super) fn expire_after_loss(&mut self, origin: ClientConn, session: SessionId, seen: Zxid, now: Now) {
+        self.post_to_core(origin.core, ToServe::Unknown { conn: origin.conn, session });
+        if !self.tree.borrow().has_session(session) {
+            return;
+        }
+        tracing::warn!(%session, %seen, "expiring a session whose client has seen a write that is lost");
+        if !self.leads() {
+            self.forward_close(session);
+        } else if self.sessions.state(session) == SessionState::Open {
+            self.sessions.set_closing(session);
+            self.end_sessions(vec![session], now);
+        }
     }
 
     /// Returns the first zxid of the current epoch if all earlier transactions are applied here, and zero otherwise.

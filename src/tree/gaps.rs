@@ -1,0 +1,166 @@
+//! The ranges of zxids that the tree's history has passed over, where it went from one epoch to a later one.
+//!
+//! A client that has seen a zxid in such a gap has seen a write that is lost, for example by a recovery, a restore or a
+//! repair. Each server derives the gaps from the transactions that it applies, so no command has to record its loss.
+//!
+//! A snapshot stores the gaps as an ACL list that no node uses. ZooKeeper and earlier versions of Ringkeeper discard such
+//! a list when they load the snapshot, and clients cannot see it.
+//!
+//! Invariant: no transaction of the tree's history is inside a gap. The gaps may be incomplete.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::vec::Vec;
+
+use ids::{Epoch, Zxid};
+
+use crate::acl::{Acl, AclList};
+use crate::tree::Tree;
+
+/// The key of the gaps in a snapshot's ACL table. The keys of real lists count up from -1.
+pub(crate) const ACL_KEY: i64 = i64::MIN;
+const ACL_SCHEME: &str = "zxid-gap";
+
+/// The most gaps that are kept. A gap is needed until the sessions from before it have been resumed or have expired, so
+/// it is dropped too early only after this many terms in a row that are each shorter than a session's timeout.
+const GAPS_MAX: usize = 128;
+
+/// More epochs than elections use up without a single write, and fewer than a recovery or a restore skips.
+const SKIPPED_EPOCHS_MIN: u32 = 4096;
+
+/// The most recent gaps, oldest first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gaps(VecDeque<Gap>);
+
+/// The zxids between two consecutive points of the history.
+#[derive(Clone, Copy, Debug)]
+struct Gap {
+    last: Zxid,
+    next: Zxid,
+}
+
+impl Tree {
+    /// Returns whether a client that has seen the zxid `seen` has seen a state that is not part of this tree's history.
+    ///
+    /// The tree must have all transactions of the epochs before `current`.
+    pub fn has_lost(&self, seen: Zxid, current: Epoch) -> bool {
+        let before_first_write = Gap { last: self.last_zxid, next: Zxid::new(current, 0) };
+        self.gaps.0.iter().chain([&before_first_write]).any(|gap| gap.contains(seen))
+    }
+
+    /// Records the gap before the first transaction of an epoch, which is about to be applied.
+    pub(crate) fn record_gap(&mut self, next: Zxid) {
+        if self.sessions.is_empty() {
+            self.gaps = Gaps::default();
+        } else {
+            self.gaps.push(Gap { last: self.last_zxid, next });
+        }
+    }
+}
+
+impl Gaps {
+    /// Reads the gaps from a snapshot's list. Malformed entries are ignored.
+    pub(crate) fn from_acl(list: &AclList) -> Gaps {
+        let mut gaps = Gaps::default();
+        list.iter().filter_map(Gap::from_acl).for_each(|gap| gaps.push(gap));
+        gaps
+    }
+
+    /// Returns the list for a snapshot, or `None` if there are no gaps.
+    pub(crate) fn to_acl(&self) -> Option<AclList> {
+        let entry = |gap: &Gap| Acl::new(0, ACL_SCHEME, &format!("{:x}-{:x}", gap.last.to_u64(), gap.next.to_u64()));
+        (!self.0.is_empty()).then(|| self.0.iter().map(entry).collect::<Vec<_>>().into())
+    }
+
+    fn push(&mut self, gap: Gap) {
+        if self.0.len() == GAPS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(gap);
+    }
+}
+
+impl Gap {
+    fn from_acl(entry: &Acl) -> Option<Gap> {
+        let (last, next) = entry.id.split_once('-').filter(|_| &*entry.scheme == ACL_SCHEME)?;
+        let parse = |digits| u64::from_str_radix(digits, 16).ok().map(Zxid::from_u64);
+        Some(Gap { last: parse(last)?, next: parse(next)? })
+    }
+
+    /// A ZooKeeper leader reports counter 0 until its first write. That zxid stands for the state at the end of the earlier
+    /// epochs, which is the state at `last` unless the gap is due to a loss.
+    fn contains(self, seen: Zxid) -> bool {
+        let is_inside = self.last < seen && seen < self.next;
+        is_inside && (seen.counter() != 0 || self.next.epoch().to_u32() - seen.epoch().to_u32() >= SKIPPED_EPOCHS_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ids::{SessionId, Xid};
+
+    use super::*;
+    use crate::effects::Effects;
+    use crate::loader::TreeLoader;
+    use crate::snapshot::SnapshotItem;
+    use crate::tree::TreeOptions;
+    use crate::txn::{Txn, TxnOp};
+
+    fn zxid(epoch: u32, counter: u32) -> Zxid {
+        Zxid::new(Epoch::new(epoch), counter)
+    }
+
+    fn apply(tree: &mut Tree, zxid: Zxid, op: TxnOp) {
+        let txn = Txn { session: SessionId::new(7), cxid: Xid::new(0), zxid, time: 0, op, digest: None };
+        tree.apply(&txn, &mut Effects::without_changes());
+    }
+
+    /// Returns a tree with one session, and with the first two transactions of each of `epochs`.
+    fn tree_with(epochs: impl IntoIterator<Item = u32>) -> Tree {
+        let mut tree = Tree::new(1, TreeOptions::default());
+        for epoch in epochs {
+            apply(&mut tree, zxid(epoch, 1), TxnOp::CreateSession { timeout_ms: 1000 });
+            apply(&mut tree, zxid(epoch, 2), TxnOp::Error(0));
+        }
+        tree
+    }
+
+    fn reloaded(tree: &mut Tree) -> Tree {
+        let (head, mut loader) = (tree.begin_snapshot(), TreeLoader::new(2, TreeOptions::default(), 0));
+        let mut load = |item: SnapshotItem<'_>| match item {
+            SnapshotItem::Session { id, timeout_ms } => loader.session(id, timeout_ms),
+            SnapshotItem::Acl { key, list } => loader.acl(key, list),
+            SnapshotItem::Node { .. } => {}
+        };
+        while !tree.snapshot_step(1, &mut load).done {}
+        loader.finish(head.zxid)
+    }
+
+    #[test]
+    fn only_zxids_that_the_history_has_passed_over_are_lost_also_after_a_snapshot() {
+        let mut tree = tree_with([1, 3, 9000]);
+        for tree in [reloaded(&mut tree), tree] {
+            let is_lost = |(epoch, counter)| tree.has_lost(zxid(epoch, counter), Epoch::new(9002));
+            assert_eq!([(1, 3), (2, 1), (3, 3), (4, 0), (9000, 3), (9001, 1)].map(is_lost), [true; 6]);
+            assert_eq!([(0, 0), (1, 2), (3, 1), (3, 2), (9000, 2), (9002, 1)].map(is_lost), [false; 6]);
+            assert_eq!([(2, 0), (3, 0), (8999, 0), (9000, 0), (9001, 0), (9002, 0)].map(is_lost), [false; 6]);
+        }
+    }
+
+    #[test]
+    fn gaps_are_bounded_and_dropped_once_no_session_needs_them() {
+        let mut tree = tree_with(1..=GAPS_MAX as u32 + 2);
+        assert_eq!([1, 2].map(|epoch| tree.has_lost(zxid(epoch, 3), Epoch::default())), [false, true]);
+        apply(&mut tree, zxid(200, 1), TxnOp::CloseSession { paths: None });
+        apply(&mut tree, zxid(201, 1), TxnOp::Error(0));
+        assert!(tree.gaps.to_acl().is_none());
+    }
+
+    #[test]
+    fn malformed_entries_are_ignored() {
+        let ids = ["", "-", "1", "1-", "x-2", "1-2-3", "1-10000000000000000", "9-1", "4-6"];
+        let entries = ids.map(|id| Acl::new(0, ACL_SCHEME, id)).into_iter().chain([Acl::new(0, "other", "1-9")]);
+        let gaps = Gaps::from_acl(&entries.collect::<Vec<_>>().into());
+        assert!((0..10).filter(|seen| gaps.0.iter().any(|gap| gap.contains(zxid(0, *seen)))).eq([5]));
+    }
+}

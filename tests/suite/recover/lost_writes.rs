@@ -1,0 +1,236 @@
+//! Sessions after a loss of acknowledged writes. A client whose lock was among them used to resume its session, and kept
+//! acting as the holder while a second client took the lock.
+
+use std::fs;
+use std::net::SocketAddr;
+
+use support::client::{Handshake, Session};
+use support::ensemble::Ensemble;
+use support::proxy::Proxy;
+use support::server::{self, Kind, Server, free_address};
+use support::wire::{Writer, code, opcode};
+use tempfile::TempDir;
+
+use super::{BINARY, recover, settings, spawn_until_looking, start, stop};
+use crate::admin::{get_as, post};
+use crate::backup::backup;
+use crate::commands::ringkeeper;
+use crate::reaping::until;
+
+const EPHEMERAL: i32 = 1;
+
+/// Two clients from before the loss, each with an ephemeral znode. Only the holder sees a write that is then lost.
+struct Pair {
+    holder: Session,
+    bystander: Session,
+}
+
+fn own_path(session: &Session) -> String {
+    format!("/session-{:x}", session.id())
+}
+
+/// Returns pairs whose bystanders have seen the very last write.
+fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
+    let open = || {
+        let mut session = Session::open(address);
+        session.create(&own_path(&session), b"", EPHEMERAL).expect("it serves");
+        session
+    };
+    let mut pairs = [(); COUNT].map(|()| Pair { holder: open(), bystander: open() });
+    pairs.iter_mut().for_each(|pair| pair.bystander.sync());
+    pairs
+}
+
+fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
+    let mut resumed = None;
+    until("the handshake is answered", || {
+        resumed = Session::handshake(address, handshake).ok();
+        resumed.is_some()
+    });
+    resumed.expect("it was answered")
+}
+
+impl Pair {
+    fn lock(&mut self, address: SocketAddr) {
+        self.holder = resume(address, &self.holder.resume_handshake());
+        self.holder.create(&format!("/lock-{:x}", self.holder.id()), b"", EPHEMERAL).expect("it serves");
+    }
+
+    fn assert_only_the_holder_expires(&self, address: SocketAddr) {
+        let (lost, kept) = (self.holder.resume_handshake(), self.bystander.resume_handshake());
+        let wrong_password =
+            Handshake { last_zxid_seen: lost.last_zxid_seen, password: Some(vec![1; 16]), ..kept.clone() };
+        assert_eq!(resume(address, &wrong_password).id(), 0);
+        assert_eq!(resume(address, &lost).id(), 0, "a client that has seen a lost write has resumed its session");
+        let mut bystander = resume(address, &kept);
+        assert_eq!(bystander.id(), self.bystander.id(), "a client that has seen nothing lost must keep its session");
+        until("the holder's session is closed", || {
+            bystander.exists(&own_path(&self.holder), false) == Err(code::NO_NODE)
+        });
+        assert!(bystander.exists(&own_path(&self.bystander), false).is_ok());
+    }
+}
+
+/// Writes until a server with a low `snapCount` has a snapshot from which its next start needs no earlier transaction.
+fn wait_for_snapshot(server: &Server) {
+    let mut session = resume(server.address(), &Handshake::default());
+    let count = || server.log().matches("snapshot written").count();
+    let before = count();
+    until("two snapshots are written", || session.set("/", b"", -1).is_ok() && count() >= before + 2);
+}
+
+/// Lets the holders take their locks through `address`, and then wipes members 1 and 2.
+fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [Pair], address: SocketAddr) {
+    pairs.iter_mut().for_each(|pair| pair.lock(address));
+    [1, 2].into_iter().for_each(|index| ensemble.kill(index));
+    [1, 2].into_iter().for_each(|index| ensemble.wipe(index));
+}
+
+#[test]
+fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    let mut ensemble = start(3, settings().line("snapCount", 20));
+    let mut pairs = pairs::<7>(ensemble.address(0));
+    stop(&mut ensemble, 0);
+    let address = ensemble.address(1);
+    lose_majority(&mut ensemble, &mut pairs, address);
+    recover(&ensemble, 0, &["--yes"]).expect_success("recover");
+    (0..3).for_each(|index| spawn_until_looking(&mut ensemble, index));
+    ensemble.wait_for_agreement();
+    // The first client arrives before the first write of the new ensemble.
+    (0..3).rev().for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+    let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
+    pairs[3].assert_only_the_holder_expires(proxy.address());
+    drop(proxy);
+
+    // Two members restart from their own snapshots, and the survivor gets one of theirs.
+    [1, 2].into_iter().for_each(|index| wait_for_snapshot(ensemble.member(index)));
+    (0..3).for_each(|index| ensemble.kill(index));
+    ensemble.wipe(0);
+    [1, 2, 0].into_iter().for_each(|index| spawn_until_looking(&mut ensemble, index));
+    ensemble.wait_for_agreement();
+    (0..3).for_each(|index| pairs[4 + index].assert_only_the_holder_expires(ensemble.address(index)));
+}
+
+#[test]
+fn after_initialize_the_proxy_does_not_move_a_session_that_has_seen_a_lost_write() {
+    let mut ensemble = start(3, settings());
+    let mut pairs = pairs::<1>(ensemble.address(0));
+    let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
+    stop(&mut ensemble, 0);
+    lose_majority(&mut ensemble, &mut pairs, proxy.address());
+    spawn_until_looking(&mut ensemble, 0);
+    fs::create_dir_all(ensemble.member(1).data_dir()).expect("the directory is ours");
+    fs::write(ensemble.member(1).data_dir().join("initialize"), "").expect("the directory is ours");
+    ensemble.restart(1);
+    let moved = pairs[0].holder.try_call(opcode::SYNC, &Writer::new().string("/").done());
+    assert!(moved.is_err(), "the proxy has moved a session that has seen a lost write");
+    pairs[0].assert_only_the_holder_expires(proxy.address());
+}
+
+fn restore(server: &Server, backups: &TempDir) {
+    fs::remove_dir_all(server.data_dir().join("version-2")).expect("the directory is ours");
+    let words = ["restore", &backups.path().display().to_string()];
+    ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
+}
+
+#[test]
+fn a_restored_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    let (mut ensemble, backups) = (start(3, settings().admin_port()), TempDir::new().unwrap());
+    let mut pairs = pairs::<3>(ensemble.address(0));
+    backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
+    pairs.iter_mut().for_each(|pair| pair.lock(ensemble.address(0)));
+    (0..3).for_each(|index| ensemble.kill(index));
+    (0..3).for_each(|index| restore(ensemble.member(index), &backups));
+    (0..3).for_each(|index| ensemble.spawn(index));
+    ensemble.wait_for_agreement();
+    (0..3).for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+}
+
+/// Overwrites the record of the first lock in a stopped server's log, and repairs the log.
+fn damage_and_repair(server: &Server) {
+    let segment = server.data_dir().join("version-2/ringkeeper/log/segment.0000000000000001");
+    let mut bytes = fs::read(&segment).expect("the server has a log");
+    let at = bytes.windows(6).position(|window| window == b"/lock-").expect("the lock is logged");
+    bytes[at] ^= 1;
+    fs::write(&segment, bytes).expect("the file is ours");
+    ringkeeper(&["repair", "--accept-loss"], Some(&server.config_path())).expect_success("repair");
+}
+
+/// Repaired members skip no epochs.
+#[test]
+fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    let mut ensemble = start(3, settings());
+    let mut pairs = pairs::<3>(ensemble.address(0));
+    pairs.iter_mut().for_each(|pair| pair.lock(ensemble.address(0)));
+    ensemble.check_equal();
+    (0..3).for_each(|index| ensemble.terminate(index));
+    (0..3).for_each(|index| damage_and_repair(ensemble.member(index)));
+    (0..3).for_each(|index| ensemble.spawn(index));
+    ensemble.wait_for_agreement();
+    (0..3).for_each(|index| pairs[index].assert_only_the_holder_expires(ensemble.address(index)));
+}
+
+/// Checks a standalone server after `lose`, and after a restart from a snapshot. `lose` gets the server, its admin address,
+/// and a function that lets the holders take their locks.
+fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())) {
+    let admin = free_address();
+    let mut server = crate::start(server::Settings::new().admin_port(admin));
+    let address = server.address();
+    let mut pairs = pairs::<2>(address);
+    lose(&mut server, admin, &mut || pairs.iter_mut().for_each(|pair| pair.lock(address)));
+    pairs[0].assert_only_the_holder_expires(address);
+    server.kill();
+    server.change_settings(|settings| settings.line("snapCount", 20));
+    server.restart();
+    wait_for_snapshot(&server);
+    server.kill();
+    server.restart();
+    pairs[1].assert_only_the_holder_expires(address);
+}
+
+#[test]
+fn a_restored_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    check_standalone(|server, admin, lock| {
+        let backups = TempDir::new().unwrap();
+        backup(admin, backups.path()).expect_success("backup");
+        lock();
+        server.kill();
+        restore(server, &backups);
+        server.restart();
+    });
+}
+
+#[test]
+fn a_restore_through_the_admin_port_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    check_standalone(|server, admin, lock| {
+        let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
+        lock();
+        assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+        server.wait_until_serving().expect("it starts again");
+    });
+}
+
+#[test]
+fn a_repaired_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
+    check_standalone(|server, _, lock| {
+        lock();
+        server.terminate();
+        damage_and_repair(server);
+        server.restart();
+    });
+}
+
+#[test]
+fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
+    let [(mut ours, our_admin), (java, java_admin)] =
+        [&crate::under_test(), &Kind::ZooKeeper395].map(crate::backup::start);
+    let [mut pair] = pairs(ours.address());
+    pair.lock(ours.address());
+    ours.terminate();
+    damage_and_repair(&ours);
+    ours.restart();
+    let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
+    assert!(snapshot.windows(8).any(|window| window == b"zxid-gap"));
+    assert_eq!(post(java_admin, "/commands/restore", &snapshot).0, 200);
+    assert!(Session::open(java.address()).exists(&own_path(&pair.bystander), false).is_ok());
+}
