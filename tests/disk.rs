@@ -38,6 +38,8 @@ pub enum FileSystem {
     Ext3,
     /// The most common file system.
     Ext4,
+    /// Ext4 with `data=journal`, which accepts `O_DIRECT` but uses the page cache anyway.
+    Ext4DataJournal,
     /// Supports copy-on-write file clones (reflinks).
     Xfs,
     /// A copy-on-write file system.
@@ -51,7 +53,7 @@ pub enum FileSystem {
 }
 
 impl FileSystem {
-    /// All file systems.
+    /// All file systems, each with its default options.
     pub const ALL: [Self; 7] =
         [Self::Ext3, Self::Ext4, Self::Xfs, Self::Btrfs, Self::Tmpfs, Self::Ramfs, Self::Overlay];
 
@@ -61,6 +63,7 @@ impl FileSystem {
         match self {
             Self::Ext3 => r#"mkfs.ext3 -q "$2" && mount -t ext3 -o loop "$2" "$1""#,
             Self::Ext4 => r#"mkfs.ext4 -q "$2" && mount -o loop "$2" "$1""#,
+            Self::Ext4DataJournal => r#"mkfs.ext4 -q "$2" && mount -o loop,data=journal "$2" "$1""#,
             Self::Xfs => r#"mkfs.xfs -q "$2" && mount -o loop "$2" "$1""#,
             Self::Btrfs => r#"mkfs.btrfs -q "$2" >/dev/null && mount -o loop "$2" "$1""#,
             Self::Tmpfs => r#"mount -t tmpfs -o size="$3"m tmpfs "$1""#,

@@ -1,7 +1,8 @@
 //! Reads a file in small pieces from the disk instead of the page cache, where a good copy could hide damage.
 //!
-//! If the file system rejects O_DIRECT, each piece is evicted from the page cache before and after it is read. The kernel
-//! then reads it from the disk too, unless a process has it mapped.
+//! Some file systems reject O_DIRECT. Others accept it and use the page cache anyway, as ext4 does with `data=journal`.
+//! Unless reads are known to be direct, each piece is therefore evicted from the page cache before and after it is read.
+//! The kernel then reads it from the disk too, unless a process has it mapped or the disk does not have it yet.
 
 use std::fs::File;
 use std::io;
@@ -27,7 +28,10 @@ pub(super) struct DirectReader<'a> {
     file_len: u64,
     /// The offset at which reading ahead stops, so that no block is read that the log has yet to write.
     read_end: u64,
-    is_direct: bool,
+    /// Whether O_DIRECT is set.
+    has_direct_flag: bool,
+    /// Whether reads may come from the page cache.
+    may_use_cache: bool,
     /// Contains an aligned buffer for one read.
     memory: Vec<u8>,
     /// The bytes from the offset `window_at` on: the last requested range, and at most two reads around it.
@@ -45,16 +49,22 @@ impl<'a> DirectReader<'a> {
     ) -> Result<DirectReader<'a>, VerifyError> {
         let file = File::open(path).map_err(|source| failed(path, 0, source))?;
         let file_len = file.metadata().map_err(|source| failed(path, 0, source))?.len();
-        let is_direct = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+        let has_direct_flag = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
         // Without O_DIRECT, the kernel must not read ahead into the page cache. It is only advice, and may fail.
         let _ = fadvise(&file, 0, None, Advice::Random);
+        let may_use_cache = !has_direct_flag || !rejects_unaligned_reads(&file);
+        if may_use_cache {
+            // The eviction of a piece skips a cached folio that is larger than the piece.
+            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        }
         let (read_end, memory) = (block_up(end.unwrap_or(file_len)), vec![0; READ_LEN_MAX + BLOCK]);
         Ok(DirectReader {
             path,
             file,
             file_len,
             read_end,
-            is_direct,
+            has_direct_flag,
+            may_use_cache,
             memory,
             window: Vec::new(),
             window_at: 0,
@@ -91,8 +101,8 @@ impl<'a> DirectReader<'a> {
         let offset = self.window_end();
         let mut read = self.read_piece(offset);
         // Some file systems accept the flag, but reject the read.
-        if self.is_direct && read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
-            self.is_direct = false;
+        if self.has_direct_flag && read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput) {
+            (self.has_direct_flag, self.may_use_cache) = (false, true);
             read = fcntl_setfl(&self.file, OFlags::empty()).map_err(Into::into).and_then(|()| self.read_piece(offset));
         }
         match read.map_err(|source| failed(self.path, offset, source))? {
@@ -106,7 +116,7 @@ impl<'a> DirectReader<'a> {
     fn read_piece(&mut self, offset: u64) -> io::Result<usize> {
         let wanted = self.read_end.saturating_sub(offset).min(READ_LEN_MAX as u64);
         let evict = || {
-            if !self.is_direct {
+            if self.may_use_cache {
                 let _ = fadvise(&self.file, offset, NonZeroU64::new(wanted), Advice::DontNeed);
             }
         };
@@ -118,4 +128,10 @@ impl<'a> DirectReader<'a> {
         self.window.extend_from_slice(&buffer[..len]);
         Ok(len)
     }
+}
+
+/// Returns whether a read of a single byte is rejected. A disk transfers only whole sectors, so a file system that serves
+/// such a read despite O_DIRECT may be using the page cache.
+fn rejects_unaligned_reads(file: &File) -> bool {
+    file.read_at(&mut [0], 1).is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
 }

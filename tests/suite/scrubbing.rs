@@ -218,7 +218,19 @@ fn a_read_error_is_damage_and_the_file_is_not_reused() {
 
 #[test]
 fn the_scrubber_reads_the_disk_and_not_the_page_cache() {
-    let (server, _session) = start_filled(eager(Settings::new()).file_system(FileSystem::Ext4, 64));
+    assert_finds_damage_below_the_cache(FileSystem::Ext4);
+}
+
+/// The scrubber took the acceptance of `O_DIRECT` as proof that its reads reach the disk.
+#[test]
+fn the_scrubber_reads_the_disk_if_the_file_system_ignores_direct_io() {
+    assert_finds_damage_below_the_cache(FileSystem::Ext4DataJournal);
+}
+
+fn assert_finds_damage_below_the_cache(system: FileSystem) {
+    let (server, _session) = start_filled(eager(Settings::new()).file_system(system, 64));
+    // Freezing moves the data from the journal to its final place.
+    drop(server.disk().expect("it has one").stall());
     let (segment, _) = logged(&server, IN_CLOSED);
     // The loop device stores the file system in an image, so a change there leaves the cached file intact.
     let script = format!(
@@ -232,6 +244,9 @@ fn the_scrubber_reads_the_disk_and_not_the_page_cache() {
     wait_until_healed(&server, 1);
     assert_reported(&server, 1, &segment);
 
+    if system == FileSystem::Ext4DataJournal {
+        return;
+    }
     // Snapshots are written with O_DIRECT, so only the scrubber could have cached this one.
     let snapshot = files(&server, "snapshot.").remove(0);
     let cached = run(Command::new("fincore").args(["--noheadings", "--output", "PAGES"]).arg(snapshot), LIMIT);
