@@ -6,10 +6,12 @@
 //! Invariant: every request is recorded, whether or not it was answered. Every written value is unique, so a value that
 //! is read identifies its write.
 //!
-//! Clients do not pipeline. Each has one request in flight, so the calls of a session are totally ordered.
+//! Each client has one request in flight, so the calls of a session are totally ordered. `pipeline` has clients that send
+//! many at once.
 
 pub mod check;
 pub mod load;
+pub mod pipeline;
 
 use std::time::Duration;
 

@@ -9,6 +9,7 @@
 //!
 //! The `ensemble` binary does the same without compiling the whole suite.
 
+mod pipelines;
 mod ports;
 
 use std::env;
