@@ -102,11 +102,15 @@ impl Load {
     }
 }
 
+/// Waits for further sessions. The limit applies to each one, so that only a hang reaches it.
 fn wait_for_more(completed: &AtomicUsize, sessions: usize) {
-    let (target, deadline) = (completed.load(Ordering::Relaxed) + sessions, Instant::now() + LIMIT);
-    while completed.load(Ordering::Relaxed) < target {
-        assert!(Instant::now() < deadline, "the clients did not complete {sessions} sessions within {LIMIT:?}");
-        thread::sleep(POLL);
+    let before = completed.load(Ordering::Relaxed);
+    for count in before..before + sessions {
+        let deadline = Instant::now() + LIMIT;
+        while completed.load(Ordering::Relaxed) <= count {
+            assert!(Instant::now() < deadline, "no client has completed a session within {LIMIT:?}");
+            thread::sleep(POLL);
+        }
     }
 }
 

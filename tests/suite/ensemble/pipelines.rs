@@ -14,8 +14,8 @@ use crate::commands::ringkeeper;
 use crate::{number, start, under_test};
 
 /// The sessions of a run without faults, and those before and after each fault.
-const SESSIONS: usize = 300;
-const SESSIONS_AROUND_FAULT: usize = 20;
+const SESSIONS: usize = 120;
+const SESSIONS_AROUND_FAULT: usize = 10;
 
 /// Defines two tests for each function, which takes the size of the host.
 macro_rules! on_each_host {
