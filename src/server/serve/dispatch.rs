@@ -285,8 +285,7 @@ impl Frontend {
             let Some(conn) = self.conn(id) else { return };
             match conn.queue.front().map(|entry| &entry.wait) {
                 None | Some(Wait::Commit { .. } | Wait::Sync { .. } | Wait::Listing(_) | Wait::MultiRead(_)) => return,
-                Some(Wait::Dropped) if conn.link.is_closed() => return,
-                Some(Wait::Dropped) => return self.finish(id),
+                Some(Wait::Dropped) => return self.close_after_flush(id),
                 Some(Wait::Turn { .. } | Wait::Refused(_) | Wait::Done(_)) => {}
             }
             let Some((question, wait)) = self.dequeue(id) else { return };

@@ -73,4 +73,14 @@ impl Frontend {
         }
         self.run_queue(id, now);
     }
+
+    /// Sends the replies that the socket accepts now, and closes the connection. Its reader may be waiting for bytes, so it
+    /// would not notice [`Phase::Finished`].
+    pub(super) fn close_after_flush(&mut self, id: ConnId) {
+        if self.conn(id).is_some_and(|conn| !conn.link.is_closed()) {
+            self.audit.write();
+            self.flush(id);
+            self.close(id);
+        }
+    }
 }

@@ -102,7 +102,7 @@ fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
     core.deliver(ToServe::Dropped { conn: client.id, ticket: dropped.ticket });
     core.commit_create(&client, first, "/a");
     assert_eq!(client.reply_xids(), [1]);
-    assert_eq!(core.frontend.on_bytes(client.id, &mut client.inbox, Now::read()), ReaderAction::Finish);
+    assert!(client.link.is_closed());
 }
 
 /// Regression: the rejection was sent at once, before the earlier reply.
