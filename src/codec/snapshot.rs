@@ -358,6 +358,14 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
         (seen.out, None)
     }
     assert_eq!(items(bytes, bytes.len().max(1)), items(bytes, 7));
+    // The loader parses the ACL list with this key, which stores the gaps in the zxids.
+    let (mut decoder, mut loader) = (Decoder::new(), tree::loader::TreeLoader::new(0, Default::default(), 0));
+    decoder.push(bytes);
+    while let Ok(Some(item)) = decoder.next_item() {
+        if let Item::Acl { list, .. } = item {
+            loader.acl(i64::MIN, &list);
+        }
+    }
     if let Ok(Some(len)) = check_signature(bytes) {
         assert!(bytes.starts_with(SIGNATURE) && len == SIGNATURE.len());
     }
