@@ -19,6 +19,8 @@ use crate::under_test;
 
 /// The length of a value that stands out in a socket's queue, and still fits into its buffer.
 const LARGE_LEN: usize = 20_000;
+/// The follower with the higher id. If it wins the election, no other member can claim a session before it.
+const FROZEN: usize = 1;
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 const DATA_CHANGED: i32 = 3;
@@ -41,20 +43,20 @@ fn start_with_java_leader() -> Cluster {
     cluster
 }
 
-/// Suspends the first member, which has this session, and sends it a sequential create.
+/// Suspends [`FROZEN`], which has this session, and sends it a sequential create.
 fn create_on_frozen_member(ensemble: &mut Ensemble, session: &mut Session) {
-    ensemble.stop(0);
+    ensemble.stop(FROZEN);
     let acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("world").string("anyone").done();
     session.send(opcode::CREATE, &Writer::new().string("/job-").string("").raw(&acl).int(SEQUENTIAL).done());
 }
 
-/// Kills the ZooKeeper leader and resumes the first member. Returns the number of sequential znodes after the election.
+/// Kills the ZooKeeper leader and resumes [`FROZEN`]. Returns the number of sequential znodes after the election.
 fn count_after_election(ensemble: &mut Ensemble) -> usize {
     ensemble.kill(2);
-    ensemble.cont(0);
+    ensemble.cont(FROZEN);
     ensemble.wait_for_leader();
     // This write follows all that the member has kept.
-    let mut session = ensemble.session(0);
+    let mut session = ensemble.session(FROZEN);
     session.set("/", b"", -1).unwrap();
     session.children("/", false).unwrap().iter().filter(|name| name.starts_with("job-")).count()
 }
@@ -183,9 +185,9 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
 #[test]
 fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
     let (mut cluster, route) = (start_with_java_leader(), free_address());
-    forward(route, cluster.ensemble.address(0));
-    cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(1)], &["--fixed-members"]);
-    let mut session = cluster.session_on(0);
+    forward(route, cluster.ensemble.address(FROZEN));
+    cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(0)], &["--fixed-members"]);
+    let mut session = cluster.session_on(FROZEN);
     create_on_frozen_member(&mut cluster.ensemble, &mut session);
     assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
     assert_eq!(count_after_election(&mut cluster.ensemble), 1);
@@ -197,7 +199,7 @@ fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
 #[test]
 fn a_write_that_its_client_abandoned_under_a_java_leader_is_not_applied_later() {
     let mut ensemble = start_with_java_leader().ensemble;
-    let mut old = ensemble.session(0);
+    let mut old = ensemble.session(FROZEN);
     create_on_frozen_member(&mut ensemble, &mut old);
     let mut new = ensemble.moved(&old, 2);
     new.sync();
