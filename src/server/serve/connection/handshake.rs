@@ -109,7 +109,7 @@ impl Frontend {
         let Some(conn) = self.conn(id) else { return };
         let read_only = conn.knows_read_only.then_some(is_read_only);
         tracing::info!(peer = %conn.link.peer_addr(), %session, "session refused: unknown, expired, or wrong password");
-        self.respond(question, &encode(&ConnectResponse::refused(read_only)), now);
+        self.respond(question, ConnectResponse::refused(read_only), now);
         self.finish(id);
     }
 
@@ -136,19 +136,20 @@ impl Frontend {
             password: Some(&secret),
             read_only: conn.knows_read_only.then_some(is_read_only),
         };
-        let response = match conn.proxy.map(|_| conn.sender_address()) {
+        self.by_session.insert(session, question.conn);
+        self.respond(question, response, now);
+    }
+
+    /// Sends a ConnectResponse. A proxy also gets the welcome, so that it can disregard a refusal by another ensemble.
+    fn respond(&mut self, question: RequestContext, response: ConnectResponse<'_>, now: Now) {
+        let response = match self.conn(question.conn).and_then(|conn| conn.proxy.map(|_| conn.sender_address())) {
             Some(sender) => self.welcome_proxy(sender).append_to(response),
             None => encode(&response),
         };
-        self.by_session.insert(session, question.conn);
-        self.respond(question, &response, now);
-    }
-
-    fn respond(&mut self, question: RequestContext, response: &[u8], now: Now) {
         let Some(link) = self.conn(question.conn).map(|conn| Rc::clone(&conn.link)) else { return };
         let mut outbox = link.outbox();
         let mut frame = outbox.frame();
-        frame.writer().raw(response);
+        frame.writer().raw(&response);
         let body_len = frame.finish();
         let zxid = self.tree.borrow().last_zxid().to_wire();
         drop(outbox);
