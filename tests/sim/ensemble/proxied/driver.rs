@@ -26,6 +26,9 @@ use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 use crate::world::{Context, Event};
 
+/// How much more often a connection breaks after the reply to a probe than after a notification.
+const PROBE_BREAK_FACTOR: usize = 10;
+
 /// The token of the pool's timer. A session's timer has the id of its client connection.
 const TICK_TOKEN: u64 = u64::MAX;
 
@@ -178,12 +181,17 @@ impl Proxy {
         while let Some(sockets) = self.sockets(client)
             && let Some(frame) = sockets.next_member_frame(conn, context)
         {
-            let is_delicate =
-                sockets.is_moving || matches!(xid_of(&frame), Some(xid::NOTIFICATION | xid::AUTH | PROBE_XID));
+            let percent = match xid_of(&frame) {
+                // A connection has at most one probe, and only a move before its next reply depends on it.
+                Some(PROBE_XID) => break_percent * PROBE_BREAK_FACTOR,
+                Some(xid::NOTIFICATION | xid::AUTH) => break_percent,
+                _ if sockets.is_moving => break_percent,
+                _ => 0,
+            };
             if let Some(frame) = sockets.tamperer.on_member_frame(frame) {
                 self.call(client, context, |session, cx| session.on_member_frame(&frame, cx));
             }
-            if is_delicate && context.random().chance(break_percent) {
+            if percent > 0 && context.random().chance(percent) {
                 return self.break_member_link(client, conn, context);
             }
         }
