@@ -92,6 +92,8 @@ pub(super) struct Roots(HashMap<Vec<String>, Vec<CertificateDer<'static>>>);
 pub(super) struct Link<'c> {
     pub der: &'c [u8],
     pub parsed: X509Certificate<'c>,
+    /// Computed once, because the peer chooses how long its names are and how often the search visits it.
+    is_self_issued: bool,
 }
 
 struct Search<'c> {
@@ -166,7 +168,8 @@ impl From<ChainError> for CertificateError {
 
 impl<'c> Link<'c> {
     fn new(der: &'c [u8]) -> Option<Link<'c>> {
-        Some(Link { der, parsed: parse(der)? })
+        let parsed = parse(der)?;
+        Some(Link { der, is_self_issued: name::is_self_issued(&parsed), parsed })
     }
 }
 
@@ -178,7 +181,7 @@ impl<'c> Search<'c> {
         let roots = self.roots.named(&issuer);
         let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
         // A root that the peer has sent is no intermediate authority. As one, it would change the policies of the path.
-        let is_root = |link: &Link<'_>| self.roots.has_key(&issuer, link) && name::is_self_issued(&link.parsed);
+        let is_root = |link: &Link<'_>| link.is_self_issued && self.roots.has_key(&issuer, link);
         let others =
             self.intermediates.iter().filter(|(subject, link)| *subject == issuer && is_unused(link) && !is_root(link));
         let others = others.take(SIGNATURES_MAX).map(|(_, link)| (link.clone(), false));
@@ -201,7 +204,7 @@ impl<'c> Search<'c> {
         for (index, authority) in self.path.iter().chain([&root]).enumerate().skip(1) {
             let is_allowed = |(depth, link): (usize, &Link<'_>)| {
                 let scope = match depth {
-                    1.. if name::is_self_issued(&link.parsed) => return true,
+                    1.. if link.is_self_issued => return true,
                     _ if index == self.path.len() => Scope::Root,
                     0 => Scope::Peer,
                     _ => Scope::Intermediate,
@@ -252,7 +255,7 @@ impl<'c> Search<'c> {
         }
         let limit = issuer.parsed.basic_constraints().ok().flatten().and_then(|found| found.value.path_len_constraint);
         // A key rollover adds a certificate to the path, but no authority.
-        let authorities_below = below.iter().filter(|link| !name::is_self_issued(&link.parsed)).count();
+        let authorities_below = below.iter().filter(|link| !link.is_self_issued).count();
         if limit.is_some_and(|limit| authorities_below > limit as usize) {
             return Err(ChainError::PathLength(subject(&issuer.parsed)));
         }
