@@ -138,7 +138,7 @@ async fn check_health(worker: Rc<Worker>) {
 /// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
 /// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
-    let (mut current, mut in_step_at) = (Vec::new(), Instant::now());
+    let (mut current, mut in_step_at) = ((Vec::new(), 0), Instant::now());
     loop {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
@@ -151,9 +151,9 @@ async fn follow_members(worker: Rc<Worker>) {
             let fallback = config.options.server.iter().filter(|_| in_step_at.elapsed() >= FALL_BACK_AFTER);
             let list: Vec<_> = members.iter().chain(fallback.filter(is_missing)).cloned().collect();
             let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
-            if is_new_choice || list != current {
-                set_members(&worker, &list);
-                current = list;
+            if is_new_choice || (&list, members.len()) != (&current.0, current.1) {
+                set_members(&worker, &list, members.len());
+                current = (list, members.len());
             }
             runtime::sleep(LIST_POLL_INTERVAL).await;
             if worker.take_stale_list() || Instant::now() >= refresh_at {
@@ -168,11 +168,13 @@ fn is_any_in_step(worker: &Worker, servers: &[Server]) -> bool {
     worker.pool.borrow().members().any(|member| member.status == Status::InStep && is_listed(&member.name))
 }
 
-fn set_members(worker: &Rc<Worker>, list: &[Server]) {
+/// Gives the pool a list in which the fallback addresses start at `first_fallback`.
+fn set_members(worker: &Rc<Worker>, list: &[Server], first_fallback: usize) {
     let names: Vec<_> = list.iter().map(|server| server.address.to_string()).collect();
     let weighted: Vec<_> = names.iter().zip(list).map(|(name, server)| (&**name, server.weight)).collect();
     tracing::info!(members = names.join(","), "using a new member list");
     worker.pool.borrow_mut().set_members(&weighted, worker.now());
+    worker.pool.borrow_mut().mark_fallbacks(|name| names[first_fallback..].iter().any(|fallback| fallback == name));
     worker.perform_actions();
 }
 

@@ -82,6 +82,8 @@ pub(super) struct Member {
     ensemble: Option<ProxyEnsemble>,
     /// Whether that is not the proxy's ensemble, or may not be.
     is_foreign: bool,
+    /// Whether the address is not in the member list, and is tried only because no member is in step.
+    is_fallback: bool,
     /// The configuration that the member has reported, until it is known whether the member is foreign.
     config: Option<String>,
 }
@@ -280,6 +282,7 @@ impl Member {
             proxy_protocol_port: None,
             ensemble: None,
             is_foreign: false,
+            is_fallback: false,
             config: None,
         }
     }
@@ -296,6 +299,7 @@ impl Member {
         self.weight > 0
             && !self.has_failed
             && !self.is_foreign
+            && (!self.is_fallback || self.ensemble.is_some())
             && !(settings.requires_extension && self.has_extension == Some(false))
     }
 

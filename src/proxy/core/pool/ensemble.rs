@@ -4,7 +4,8 @@
 //! chooses the id that most members have named. A server that names another id, or is standalone, is *foreign*.
 //!
 //! Invariant: the choice never changes, and all pools of a proxy share it. A foreign server gets no session, and its
-//! configuration is ignored. A member that names no ensemble, as ZooKeeper does, is never foreign.
+//! configuration is ignored. A member that names no ensemble, as ZooKeeper does, is foreign only at a
+//! fallback address, for which the member list does not vouch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -45,6 +46,11 @@ impl Pool {
         is_new
     }
 
+    /// Marks the members for which `is_fallback` holds. They are used only if they name the chosen ensemble.
+    pub(crate) fn mark_fallbacks(&mut self, is_fallback: impl Fn(&str) -> bool) {
+        self.members.iter_mut().for_each(|member| member.is_fallback = is_fallback(&member.name));
+    }
+
     /// Returns whether a new session must wait for the survey. It is then woken at its end.
     pub(in crate::core) fn defers(&mut self, key: SessionKey) -> bool {
         let Some(survey) = &mut self.survey else { return false };
@@ -83,7 +89,8 @@ impl Pool {
             let member = &mut self.members[at];
             let is_foreign = match chosen {
                 Some(chosen) => {
-                    member.ensemble.is_some_and(|named| named != ProxyEnsemble::UNKNOWN) && member.id() != Some(chosen)
+                    let must_match = |named| member.is_fallback || named != ProxyEnsemble::UNKNOWN;
+                    member.ensemble.is_some_and(must_match) && member.id() != Some(chosen)
                 }
                 None => is_disputed && member.id().is_some(),
             };

@@ -53,6 +53,17 @@ fn the_ensemble_that_most_members_name_is_chosen() {
     }
 }
 
+/// Regression: while the ensemble had no leader, clients reached a ZooKeeper server at a configured address.
+#[test]
+fn a_fallback_address_is_used_only_if_it_names_the_ensemble() {
+    for (id, is_used) in [(1, true), (UNKNOWN, false)] {
+        let mut pool = new_pool(&EnsembleChoice::default());
+        pool.mark_fallbacks(|name| name == NAMES[2]);
+        answer(&mut pool, &[Some(1), Some(1), Some(id)], Millis::new(0));
+        assert_eq!(usable(&pool), [true, true, is_used]);
+    }
+}
+
 #[test]
 fn a_third_member_ends_a_tie() {
     let (mut pool, later) = (new_pool(&EnsembleChoice::default()), Millis::new(1_000));
