@@ -43,6 +43,9 @@ pub fn apply_edits(
     };
     let configured = parse(membership);
     let last = config_in_tree(tree);
+    // No reconfiguration has produced such a list, so it is only an earlier configured one. A build that does not know the
+    // stored list records no edit of it.
+    committed.take_if(|list| last.is_none() && Zxid::from_u64(list.version()).counter() == 0);
     let newer = committed.iter().chain(&last).filter(|list| list.version() > configured.version());
     let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
     let versions = newer.map(|list| list.version()).filter(|_| differs);
@@ -191,9 +194,8 @@ mod tests {
     const TWO: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3";
     const THREE: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=c:1:2;3";
 
-    /// Starts a member with `list` in the file of `version`, and [`THREE`] with version 9 in its data. Returns whether
-    /// the configured list applies.
-    fn is_used(dir: &tempfile::TempDir, list: &str, version: u64) -> bool {
+    /// Returns the configuration of a member with `list` in the file of `version`.
+    fn configure(dir: &tempfile::TempDir, list: &str, version: u64) -> (Config, DataPaths) {
         let name = if version == 0 { "members".to_owned() } else { format!("zoo.cfg.dynamic.{version:x}") };
         let (dir, members) = (dir.path(), dir.path().join(name));
         fs::write(&members, list).unwrap();
@@ -204,6 +206,13 @@ mod tests {
         let config = config::load(Some(&file), &[Define::parse(&format!("dataDir={}", dir.display()))]).unwrap().config;
         let paths = DataPaths::new(&config);
         fs::create_dir_all(&paths.base).unwrap();
+        (config, paths)
+    }
+
+    /// Starts a member with `list` in the file of `version`, and [`THREE`] with version 9 in its data. Returns whether
+    /// the configured list applies.
+    fn is_used(dir: &tempfile::TempDir, list: &str, version: u64) -> bool {
+        let (config, paths) = configure(dir, list, version);
         let mut tree = Tree::new(7, tree::tree::TreeOptions::default());
         tree.set_config(&format!("{THREE}\nversion=9"), Zxid::from_u64(9), 0);
         let mut committed = Some(Arc::new(EnsembleConfig::parse(THREE).unwrap().with_version(7)));
@@ -217,6 +226,18 @@ mod tests {
         for version in [0, 5] {
             let dir = tempfile::tempdir().unwrap();
             assert_eq!([TWO, TWO, ONE, ONE].map(|list| is_used(&dir, list, version)), [false, false, true, true]);
+        }
+    }
+
+    /// Regression: the list was edited during a downgrade, and the stored one returned with the next upgrade.
+    #[test]
+    fn a_stored_list_that_was_only_configured_yields_to_the_configuration() {
+        for (version, is_kept) in [(1 << 32, false), (1 << 32 | 5, true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let (config, paths) = configure(&dir, THREE, 0);
+            let mut committed = Some(Arc::new(EnsembleConfig::parse(TWO).unwrap().with_version(version)));
+            apply_edits(&config, &paths, &mut Tree::new(7, Default::default()), &mut committed).unwrap();
+            assert_eq!(committed.is_some(), is_kept);
         }
     }
 

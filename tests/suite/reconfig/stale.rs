@@ -196,6 +196,22 @@ fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
     }
 }
 
+/// Regression: after an upgrade, members also required a quorum of the list before the last one, long after that had committed.
+#[test]
+fn a_list_that_a_later_epoch_follows_is_committed() {
+    let mut ensemble = grown(Stale::Generated);
+    kill_all(&mut ensemble);
+    restart(&mut ensemble, Stale::Generated, &[2, 3, 4]);
+    for index in [2, 3, 4] {
+        ensemble.session(index).close();
+    }
+    for index in [2, 3, 4] {
+        ensemble.terminate(index);
+        fs::remove_file(stored_list(&ensemble, index)).expect("the file is ours");
+    }
+    restart(&mut ensemble, Stale::Generated, &[2, 3, 4]);
+}
+
 #[test]
 fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
     let mut ensemble = grown(Stale::Generated);

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ids::Zxid;
+use ids::{Epoch, Zxid};
 use proto::error::DecodeError;
 use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
 use tree::effects::Effects;
@@ -22,7 +22,8 @@ use crate::replica::member::config_in_tree;
 pub struct Replayed {
     /// The number of transactions whose digest differs from the tree's.
     pub mismatches: u64,
-    /// The member list before the last reconfiguration. It was committed, or the leader would not have proposed another.
+    /// The last member list that is followed by another, or by a transaction of a later epoch. A leader proposes neither
+    /// before the list is committed.
     pub committed_members: Option<Arc<EnsembleConfig>>,
 }
 
@@ -60,11 +61,13 @@ struct Applier<'t> {
     tree: &'t mut Tree,
     effects: Effects,
     found: Replayed,
+    /// The epoch of the last reconfiguration, unless that is known to be committed.
+    proposed_in: Option<Epoch>,
 }
 
 impl<'t> Applier<'t> {
     fn new(tree: &'t mut Tree) -> Applier<'t> {
-        Applier { tree, effects: Effects::without_changes(), found: Replayed::default() }
+        Applier { tree, effects: Effects::without_changes(), found: Replayed::default(), proposed_in: None }
     }
 
     fn apply(&mut self, batch: &mut Batch) {
@@ -72,7 +75,9 @@ impl<'t> Applier<'t> {
         self.tree.warm_up(txns.iter().filter_map(|(_, hashes)| *hashes));
         for (txn, hashes) in txns {
             txn.op.adopt_large_data();
-            if matches!(txn.op, TxnOp::Reconfig(_)) {
+            let is_reconfig = matches!(txn.op, TxnOp::Reconfig(_));
+            if is_reconfig || self.proposed_in.is_some_and(|epoch| epoch < txn.zxid.epoch()) {
+                self.proposed_in = is_reconfig.then(|| txn.zxid.epoch());
                 self.found.committed_members = config_in_tree(self.tree);
             }
             self.tree.apply_hashed(txn, *hashes, &mut self.effects);
