@@ -96,7 +96,9 @@ pub enum MemberStoreError {
         source: io::Error,
     },
     /// The state on disk could not be loaded again.
-    #[error("cannot reload the state from disk: {0}")]
+    #[error(
+        "cannot reload the state from disk. First start this member again, which heals damaged files. The cause: {0}"
+    )]
     Reload(#[source] RunError),
 }
 

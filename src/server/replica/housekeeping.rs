@@ -286,7 +286,7 @@ impl Housekeeping {
             return replica.reload_corrupt_tree();
         }
         self.stop.set(StopReason::Fatal(format!(
-            "{}. The data on disk is not affected. Start the server again, and test this host's memory",
+            "{}. Start the server again, so that it loads its data from disk, and test this host's memory",
             WriteError::CorruptTree
         )));
     }

@@ -17,6 +17,11 @@ impl Peer {
         self.is_damaged
     }
 
+    /// Returns whether the state in memory may be served without a leader.
+    pub fn has_usable_state(&self) -> bool {
+        !self.is_damaged && !self.must_reload
+    }
+
     /// Records, before the first input, that the stored state is unreadable.
     pub fn start_damaged(&mut self) {
         self.is_damaged = true;

@@ -3,7 +3,7 @@
 //! Each transfer costs the leader a traversal of its tree, and keeps it from writing its own snapshot.
 //!
 //! Invariant: a connection is delayed only after two failures with the same leader, so a member that can catch up with
-//! another leader never waits.
+//! another leader never waits. While it waits it hears no pings, so it joins an election that another voter starts.
 
 use ids::{Millis, Sid};
 
@@ -20,6 +20,8 @@ pub(super) struct FetchBackoff {
     leader: Option<Sid>,
     pause_ms: i64,
     not_before: Millis,
+    /// When the current term began, if it began with a pause.
+    waits_since: Option<Millis>,
 }
 
 impl FetchBackoff {
@@ -27,12 +29,18 @@ impl FetchBackoff {
     pub fn on_failure(&mut self, leader: Sid, now: Millis) {
         let is_repeated = self.leader == Some(leader) && now < self.not_before.plus(FORGET_AFTER_MS);
         let pause_ms = if is_repeated { (self.pause_ms * 2).clamp(PAUSE_FIRST_MS, PAUSE_MAX_MS) } else { 0 };
-        *self = FetchBackoff { leader: Some(leader), pause_ms, not_before: now.plus(pause_ms) };
+        *self = FetchBackoff { leader: Some(leader), pause_ms, not_before: now.plus(pause_ms), waits_since: None };
     }
 
-    /// Returns how long to wait before connecting to `leader`.
-    pub fn remaining_ms(&self, leader: Sid, now: Millis) -> i64 {
-        if self.leader == Some(leader) { (self.not_before.to_i64() - now.to_i64()).max(0) } else { 0 }
+    /// Called when a term under `leader` begins. Returns how long to wait before connecting.
+    pub fn begin_term(&mut self, leader: Sid, now: Millis) -> i64 {
+        self.waits_since = (self.leader == Some(leader) && now < self.not_before).then_some(now);
+        self.waits_since.map_or(0, |_| self.not_before.to_i64() - now.to_i64())
+    }
+
+    /// Returns whether this term's pause is still running, and began at least `at_least_ms` ago.
+    pub fn has_waited(&self, at_least_ms: i64, now: Millis) -> bool {
+        now < self.not_before && self.waits_since.is_some_and(|since| now >= since.plus(at_least_ms))
     }
 }
 
@@ -46,11 +54,11 @@ mod tests {
         let (mut backoff, mut now) = (FetchBackoff::default(), Millis::new(0));
         for expected_ms in [0, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000] {
             backoff.on_failure(leader, now);
-            assert_eq!((backoff.remaining_ms(leader, now), backoff.remaining_ms(other, now)), (expected_ms, 0));
+            assert_eq!((backoff.begin_term(leader, now), backoff.begin_term(other, now)), (expected_ms, 0));
             now = now.plus(expected_ms);
         }
         now = now.plus(FORGET_AFTER_MS);
         backoff.on_failure(leader, now);
-        assert_eq!(backoff.remaining_ms(leader, now), 0);
+        assert_eq!(backoff.begin_term(leader, now), 0);
     }
 }

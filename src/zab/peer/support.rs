@@ -95,6 +95,15 @@ impl Peer {
                     self.abandon_term(ZabEvent::LeftLeader { leader: from, reason }, now, out);
                 }
             }
+            // The minimum wait keeps two pausing members from interrupting each other without end.
+            PeerMode::Learning(learner)
+                if notification.state == PeerState::Looking
+                    && self.electorate.is_voter(from)
+                    && self.fetch_backoff.has_waited(self.limits.suspect_ms, now) =>
+            {
+                let reason = "another voter is looking for a leader";
+                self.abandon_term(ZabEvent::LeftLeader { leader: learner.leader(), reason }, now, out);
+            }
             _ => {}
         }
     }

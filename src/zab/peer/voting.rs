@@ -72,7 +72,7 @@ impl Peer {
             // Do not send a hello, which would make that ensemble skip as many epochs as the restore did.
             return out.push(Action::KeepRestoredData { leader });
         }
-        let pause_ms = self.fetch_backoff.remaining_ms(leader, now);
+        let pause_ms = self.fetch_backoff.begin_term(leader, now);
         if pause_ms > 0 {
             out.push(Action::Tell(ZabEvent::DelaysFetch { pause_ms }));
         }

@@ -164,6 +164,7 @@ impl Replica {
             WriteError::CorruptTree
         );
         self.member_mut().peer.request_reload();
+        self.end_read_only();
         self.alarm.notify();
     }
 

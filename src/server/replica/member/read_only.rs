@@ -48,7 +48,7 @@ impl Replica {
     /// Starts read-only mode if there has been no leader for long enough, unless this member's state is damaged.
     pub(super) fn start_read_only_if_due(&mut self) {
         let member = self.member_mut();
-        let has_state = !member.peer.is_damaged();
+        let has_state = member.peer.has_usable_state();
         if has_state && member.peer.is_looking() && member.read_only.is_due(member.clock) && !member.is_stopping {
             self.abandon_suspension("read-only mode is starting");
             self.member_mut().read_only.is_serving = true;
@@ -58,12 +58,12 @@ impl Replica {
         }
     }
 
-    /// Ends read-only mode because a leader was elected, whose state may replace ours.
+    /// Ends read-only mode because the state may be replaced: a leader was elected, or the tree is corrupt.
     pub(super) fn end_read_only(&mut self) {
         let member = self.member_mut();
         member.read_only.looking_since = None;
         if std::mem::take(&mut member.read_only.is_serving) {
-            tracing::info!("leaving read-only mode: a leader was elected");
+            tracing::info!("leaving read-only mode");
             member.locals.end_read_only();
             self.owners.clear();
             self.post_to_all_cores(|| ToServe::Stands { mode: Mode::Idle, config: None });

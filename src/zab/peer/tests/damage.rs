@@ -65,6 +65,23 @@ fn a_member_whose_tree_keeps_differing_pauses_between_fetches() {
     assert_eq!(snapshots_sent(&world, 3), 5, "after pauses of 0, 1, 2, 4 and 8 s");
 }
 
+/// Regression: the member noticed the leader's death only at the end of its pause.
+#[test]
+fn a_member_that_pauses_between_fetches_joins_an_election() {
+    let mut world = started(3);
+    world.propose(1);
+    world.settle();
+    world.kill(1);
+    world.restart(1);
+    let backoff = &mut world.nodes.get_mut(&1).unwrap().peer.fetch_backoff;
+    (0..8).for_each(|_| backoff.on_failure(Sid::new(3), Millis::new(world.now)));
+    world.run(1000);
+    assert_eq!(world.nodes[&1].serving, ServingState::Idle);
+    world.kill(3);
+    world.run(2000);
+    assert_eq!(world.leader(), 2);
+}
+
 /// A leader that gave up its vote here would leave only one intact member.
 #[test]
 fn a_member_that_reloads_its_state_keeps_its_vote() {
