@@ -45,7 +45,8 @@ pub fn apply_edits(
     let last = config_in_tree(tree);
     // No reconfiguration has produced such a list, so it is only an earlier configured one. A build that does not know the
     // stored list records no edit of it.
-    committed.take_if(|list| last.is_none() && Zxid::from_u64(list.version()).counter() == 0);
+    let lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
+    committed.take_if(|list| lacks_list && Zxid::from_u64(list.version()).counter() == 0);
     let newer = committed.iter().chain(&last).filter(|list| list.version() > configured.version());
     let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
     let versions = newer.map(|list| list.version()).filter(|_| differs);

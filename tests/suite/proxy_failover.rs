@@ -64,7 +64,9 @@ fn authenticate(session: &mut Session) {
 /// Creates a znode that only the session's identities may read.
 fn create_private(session: &mut Session, path: &str) {
     let own_acl = Writer::new().int(1).int(ALL_PERMISSIONS).string("auth").string("").done();
-    session.call(opcode::CREATE, &Writer::new().string(path).string("").raw(&own_acl).int(0).done()).unwrap();
+    session
+        .call(opcode::CREATE, &Writer::new().string(path).string("").raw(&own_acl).int(0).done())
+        .expect("it serves");
 }
 
 fn send_ping(session: &mut Session) {

@@ -296,11 +296,9 @@ impl Member {
     }
 
     fn is_usable(&self, settings: &Settings) -> bool {
-        self.weight > 0
-            && !self.has_failed
-            && !self.is_foreign
-            && (!self.is_fallback || self.ensemble.is_some())
-            && !(settings.requires_extension && self.has_extension == Some(false))
+        let may_be_foreign = self.is_foreign || (self.is_fallback && self.ensemble.is_none());
+        let lacks_extension = settings.requires_extension && self.has_extension == Some(false);
+        self.weight > 0 && !self.has_failed && !may_be_foreign && !lacks_extension
     }
 
     fn target(&self) -> Target {

@@ -18,7 +18,7 @@ const REFUSAL: &str = "not using a server that belongs to another ensemble";
 fn start_with(path: &str, size: usize) -> Ensemble {
     let settings = Settings::new().line("syncLimit", 120).property("ringkeeper.suspectAfterMs", 60_000);
     let ensemble = Ensemble::start(&vec![under_test(); size], settings);
-    ensemble.session(ensemble.wait_for_agreement()).create(path, b"", 0).unwrap();
+    ensemble.session(ensemble.wait_for_agreement()).create(path, b"", 0).expect("it serves");
     ensemble
 }
 

@@ -57,8 +57,8 @@ fn count_after_election(ensemble: &mut Ensemble) -> usize {
     ensemble.wait_for_leader();
     // This write follows all that the member has kept.
     let mut session = ensemble.session(FROZEN);
-    session.set("/", b"", -1).unwrap();
-    session.children("/", false).unwrap().iter().filter(|name| name.starts_with("job-")).count()
+    session.set("/", b"", -1).expect("it serves");
+    session.children("/", false).expect("it serves").iter().filter(|name| name.starts_with("job-")).count()
 }
 
 fn send_large_set(session: &mut Session, path: &str) -> i32 {
