@@ -1,7 +1,30 @@
-//! Makes the linker redirect liburing's ring setup to the wrapper in `tuning`, so that `tuning::set_cooperative` can
-//! add flags.
+//! Sets a linker flag, and passes the checkout's commit to `ringkeeper version`.
+
+use std::path::Path;
+use std::process::Command;
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
+    // Redirect liburing's ring setup to the wrapper in `tuning`, so that `tuning::set_cooperative` can add flags.
     println!("cargo:rustc-link-arg-bins=-Wl,--wrap=__sys_io_uring_setup");
+    println!("cargo:rustc-env=RINGKEEPER_COMMIT={}", commit().unwrap_or_default());
+}
+
+/// Returns the commit that is checked out, and makes Cargo run this script again when it changes.
+fn commit() -> Option<String> {
+    // Without this check, git would report the commit of a repository into which the sources were only unpacked.
+    if !Path::new(".git").exists() {
+        return None;
+    }
+    let paths = rev_parse(&["--git-path", "HEAD", "--git-path", "refs/heads", "--git-path", "reftable"])?;
+    // Cargo treats a missing path as changed.
+    for path in paths.lines().filter(|path| Path::new(path).exists()) {
+        println!("cargo:rerun-if-changed={path}");
+    }
+    rev_parse(&["--short=10", "HEAD"])
+}
+
+fn rev_parse(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").arg("rev-parse").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

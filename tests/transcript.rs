@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! let mut ensemble = Ensemble::start(..);
-//! let mut transcript = Transcript::section(binary, "tasks.md", "Moving leadership").on(&ensemble).varying("0x[0-9a-f]+");
+//! let mut transcript = Transcript::section(binary, "operating/ensembles.md", "Moving leadership").on(&ensemble);
 //! transcript.run_next();
 //! ensemble.kill(0);
 //! transcript.repeat_next();

@@ -76,7 +76,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 }
 
 fn gather(arguments: &Arguments) -> String {
-    let mut text = format!("ringkeeper {}, {:.0}\n", env!("CARGO_PKG_VERSION"), Timestamp::now());
+    let mut text = format!("ringkeeper {}, {:.0}\n", super::version(), Timestamp::now());
     let mut part = |name: &str, body: &str| {
         // Writing into a String cannot fail.
         let _ = write!(text, "\n==== {name}\n\n{}\n", body.trim_end());

@@ -135,7 +135,7 @@ enum Command {
     Completions(completions::Arguments),
     #[command(hide = true)]
     PackageFiles(package_files::Arguments),
-    /// Print the version.
+    /// Print the version, and the commit if the build knows it.
     #[command(after_help = "Example:\n  ringkeeper version")]
     Version,
 }
@@ -256,12 +256,20 @@ pub fn run() -> ExitCode {
         Command::Completions(arguments) => fail_if_output_lost(completions::run(&arguments, documented())),
         Command::PackageFiles(arguments) => fail_if_output_lost(package_files::run(&arguments, documented())),
         Command::Version => {
-            outln!("ringkeeper {}", env!("CARGO_PKG_VERSION"));
+            outln!("ringkeeper {}", version());
             fail_if_output_lost(ExitCode::SUCCESS)
         }
     };
     logging::flush();
     exit
+}
+
+/// Returns the version, followed by the commit if the binary was built from a git checkout.
+fn version() -> String {
+    match env!("RINGKEEPER_COMMIT") {
+        "" => env!("CARGO_PKG_VERSION").to_owned(),
+        commit => format!("{} (commit {commit})", env!("CARGO_PKG_VERSION")),
+    }
 }
 
 /// Returns `exit`, or a failure code if the command's output could not be written.

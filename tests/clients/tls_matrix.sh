@@ -6,7 +6,7 @@
 #   name        of the client or the store
 #   password    of the store
 #   two results for ZooKeeper 3.9.5 and for Ringkeeper: yes, no, or the only TLS version that works
-#   phrase      if the results differ, the words in docs/tls.md that describe the difference
+#   phrase      if the results differ, the words in docs/reference/certificates.md that describe the difference
 set -euo pipefail
 exec 3>&1 1>&2
 # Loading the system's CA certificates would dominate the run time of each openssl command.

@@ -25,7 +25,7 @@ use crate::reaping::until;
 use crate::tls::authority;
 use crate::{start, under_test};
 
-/// The levels of docs/security.md.
+/// The levels of docs/reference/admin-port.md.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Level {
     Public,
@@ -387,9 +387,9 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
     );
 }
 
-/// Returns `user:hash`, made by the command in docs/security.md.
+/// Returns `user:hash`, made by the command in docs/operating/security.md.
 fn digest(password: &str) -> String {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md")).expect("it exists");
+    let page = include_str!("../../docs/operating/security.md");
     let command = page.lines().find(|line| line.starts_with("printf")).expect("the page has the command");
     let script = command.replace("super:PASSWORD", password);
     let hash = run(Command::new("sh").args(["-c", &script]), Duration::from_secs(60)).expect_success("openssl").stdout;

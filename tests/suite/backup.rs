@@ -324,7 +324,7 @@ fn a_backup_is_private_whatever_the_umask() {
     assert_private(&parent);
 }
 
-/// Unpacks `backup` and `data`: a backup without a manifest that version 381aade wrote, and its server's directory.
+/// Unpacks `backup` and `data`: a backup without a manifest that an early build wrote, and its server's directory.
 /// It has snapshots at 0x19, 0x70 and 0xba, and logs from 0x19, 0x5b and 0xaf to 0x105.
 pub fn unpack_saved_backup(dir: &Path) -> PathBuf {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/backups/381aade.tar.gz");

@@ -199,6 +199,21 @@ fn invalid_settings_are_reported_and_fail_every_command() {
 }
 
 #[test]
+fn version_names_the_commit_of_a_checkout() {
+    let printed = ringkeeper(&["version"], None).expect_success("version").stdout;
+    let rest = printed.strip_prefix(&format!("ringkeeper {}", env!("CARGO_PKG_VERSION"))).expect("it has the version");
+    let git = |words: &[&str]| {
+        Command::new("git").args(["--git-dir", ".git"]).args(words).current_dir(env!("CARGO_MANIFEST_DIR")).output()
+    };
+    if git(&["rev-parse", "HEAD"]).is_ok_and(|output| output.status.success()) {
+        let commit = rest.strip_prefix(" (commit ").and_then(|rest| rest.strip_suffix(")\n")).expect("it has a commit");
+        assert_eq!(git(&["cat-file", "-t", commit]).expect("git runs").stdout, b"commit\n");
+    } else {
+        assert_eq!(rest, "\n");
+    }
+}
+
+#[test]
 fn version_and_help_go_to_stdout_and_usage_errors_to_stderr() {
     let version = ringkeeper(&["--version"], None).expect_success("--version");
     assert_eq!(version.stdout, format!("ringkeeper {}\n", env!("CARGO_PKG_VERSION")));

@@ -1,4 +1,6 @@
-//! `ringkeeper dev`: its transcript in the docs, how it stops, and how it fails. No test uses the default ports.
+//! `ringkeeper dev`: the tutorial, how it stops, and how it fails. No test uses the default ports.
+
+mod tutorial;
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -7,7 +9,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use support::command::{run, without_host_env};
 use support::ensemble::LIMIT;
 use support::four_letter::ask;
-use support::transcript::Transcript;
 use tempfile::TempDir;
 
 use crate::commands::{binary, ringkeeper};
@@ -99,35 +100,16 @@ fn signal(name: &str, pid: &str) {
 }
 
 #[test]
-fn the_documented_session_works() {
-    let mut dev = Dev::start(&["--port", "0"]);
-    let rows = dev.rows();
-    let all: Vec<&str> = rows.iter().map(|row| &*row.clients).collect();
-    let mut transcript = Transcript::section(binary(), "tasks.md", "Trying an ensemble locally").server(all.join(","));
-    for (index, row) in rows.iter().enumerate() {
-        transcript = transcript.alias(&format!("http://127.0.0.1:808{index}/"), &row.page);
-        transcript = transcript.alias(&format!("127.0.0.1:218{}", index + 1), &row.clients);
-        transcript = transcript.alias(&format!("kill 4120{}", index + 1), format!("kill {}", row.pid));
-    }
-    transcript = transcript.alias("kill -USR1 41200", format!("kill -USR1 {}", dev.process.id()));
-    let mut transcript = transcript.varying(r"\d+ +http:").varying(r"are in .*-dev-\w+").varying("version=\\w+");
-    transcript.check_next("ringkeeper dev", &dev.output());
-    transcript.run_next();
-    transcript.run_next();
-    dev.wait_for("member 3 has exited");
-    transcript.repeat_next();
-    transcript.run_next();
-    dev.wait_for("member 3 is restarted");
-    transcript.repeat_next();
+fn operator_commands_need_no_credentials() {
+    let dev = Dev::start(&["--port", "0"]);
+    let server = &dev.rows()[0].clients;
     for words in [&["transfer-leader"][..], &["cli", "top"]] {
-        // The restarted member may still be catching up.
-        until(words[0], || ringkeeper(&[words, &["--server", all[0]]].concat(), None).status.success());
+        // A member may still be catching up.
+        until(words[0], || ringkeeper(&[words, &["--server", server]].concat(), None).status.success());
     }
-    until("all serve", || ringkeeper(&["status", "--all", "--server", all[0]], None).status.success());
-    transcript.finish();
-    dev.signal("INT");
-    assert!(dev.wait().success(), "{}", dev.output());
-    dev.assert_nothing_is_left();
+    until("all serve", || ringkeeper(&["status", "--all", "--server", server], None).status.success());
+    let list = ringkeeper(&["reconfig", "--remove", "3", "--server", server], None).expect_success("reconfig").stdout;
+    assert_eq!(list.matches("server.").count(), 2, "{list}");
 }
 
 #[test]

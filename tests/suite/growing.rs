@@ -60,10 +60,13 @@ fn keep_writing(mut session: Session) -> (Sender<()>, JoinHandle<i32>) {
 #[test]
 fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_write() {
     let mut ensemble = servers();
-    let mut transcript =
-        Transcript::section(env!("CARGO_BIN_EXE_ringkeeper"), "tasks.md", "Growing from one server to three")
-            .on(&ensemble)
-            .varying("version=[0-9a-f]+|[0-9]+ transactions");
+    let mut transcript = Transcript::section(
+        env!("CARGO_BIN_EXE_ringkeeper"),
+        "operating/members.md",
+        "Growing from one server to three",
+    )
+    .on(&ensemble)
+    .varying("version=[0-9a-f]+|[0-9]+ transactions");
     ensemble.spawn(0);
     ensemble.session(0).create("/counter", b"", 0).expect("it serves");
     let patient = Handshake { timeout_ms: 120_000, ..Handshake::default() };

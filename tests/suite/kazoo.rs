@@ -8,6 +8,9 @@ use support::{command, peers};
 
 use crate::{start, under_test};
 
+/// The programs that the manual shows.
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples");
+
 #[test]
 fn kazoo_works_unchanged() {
     let server = start(Settings::new());
@@ -42,6 +45,14 @@ fn kazoos_security_tests_pass() {
 fn python_sources_pass_ruff() {
     for words in [&["check"][..], &["format", "--check"]] {
         let mut ruff = peers::tool("ruff");
-        command::run(ruff.args(words).arg(peers::sources()), Duration::from_secs(60)).expect_success("ruff");
+        ruff.args(words).arg("--config").arg(peers::sources().join("ruff.toml")).arg(peers::sources()).arg(EXAMPLES);
+        command::run(&mut ruff, Duration::from_secs(60)).expect_success("ruff");
     }
+}
+
+#[test]
+fn the_python_examples_pass_the_type_checker() {
+    let mut checker = peers::tool("ty");
+    checker.args(["check", "--error-on-warning", "--python"]).arg(peers::python().get_program()).arg(EXAMPLES);
+    command::run(&mut checker, Duration::from_secs(60)).expect_success("ty");
 }

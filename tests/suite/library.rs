@@ -47,7 +47,7 @@ fn the_examples_run_and_the_docs_show_them() {
     assert_eq!(session.children("/billing", false).unwrap().len(), 2);
     for example in [include_str!("../../docs/examples/znodes.rs"), include_str!("../../docs/examples/lock.rs")] {
         let (_header, code) = example.split_once("\n\n").unwrap();
-        assert!(include_str!("../../docs/library.md").contains(code), "docs/library.md lacks this example:\n{code}");
+        assert!(include_str!("../../docs/applications/rust.md").contains(code), "the page lacks this example:\n{code}");
     }
 }
 

@@ -191,7 +191,7 @@ fn the_proxy_notifies_systemd_and_stops_on_a_signal() {
 #[test]
 fn every_metric_is_documented() {
     let (_server, proxy) = behind_proxy(&[]);
-    let page = include_str!("../../docs/load-balancing.md");
+    let page = include_str!("../../docs/reference/proxy.md");
     for line in proxy.get("/metrics").1.lines() {
         let name = line.strip_prefix("# TYPE ringkeeper_proxy_").and_then(|rest| rest.split(' ').next());
         let label = line.split('"').nth_back(1).filter(|_| !line.contains("sessions{") && !line.contains("{thread"));

@@ -111,7 +111,7 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     let before = epochs(&ensemble, 0);
     assert_fails(&recover(&ensemble, 0, &[]), EXIT_REFUSED, "pass --yes");
 
-    let mut transcript = Transcript::section(BINARY, "tasks.md", "Recovering from a lost majority")
+    let mut transcript = Transcript::page(BINARY, "operating/lost-majority.md")
         .on(&ensemble)
         .alias("/etc/ringkeeper/zoo.cfg", ensemble.member(0).config_path().display())
         .alias("/app", "/kept")

@@ -33,7 +33,7 @@ fn addresses(rows: &[(SocketAddr, Value)]) -> Vec<SocketAddr> {
     rows.iter().map(|(address, _)| *address).collect()
 }
 
-/// As in docs/ensembles.md, the members have different hosts and the same `clientPort`.
+/// As in docs/operating/ensembles.md, the members have different hosts and the same `clientPort`.
 #[test]
 fn one_member_is_enough_to_find_all_even_without_a_leader() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());

@@ -4,6 +4,7 @@
 
 mod crates;
 mod cycles;
+mod docs;
 mod functions;
 mod settings;
 

@@ -163,10 +163,11 @@ fn self_sign(authority: &Authority, name: &str, extension: &str, days: u32) {
     authority.store(name);
 }
 
-/// Runs the first script in docs/tls.md.
+/// Runs the first script in docs/operating/tls.md.
 #[test]
 fn the_documented_tls_setup_works() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/tls.md")).expect("it is there");
+    let page =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/tls.md")).expect("it is there");
     let (_, script) = page.split_once("```sh\n").expect("a script");
     let (script, _) = script.split_once("```").expect("its end");
     let script = script.replace("2281", &free_address().port().to_string()).replace("sleep 1\n", "sleep 5\n");

@@ -158,11 +158,12 @@ fn results_match_zookeeper_or_are_documented() {
         let of_zookeeper = scope.spawn(|| mismatches_of_zookeeper(files, &cases));
         [mismatches_of_ringkeeper(files, &cases), of_zookeeper.join().expect("it does not panic")].concat()
     });
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/tls.md")).expect("it is there");
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/certificates.md"))
+        .expect("it is there");
     let (_, differences) = page.split_once("## Differences from ZooKeeper").expect("the page has this section");
     for case in cases.iter().filter(|case| case.zookeeper != case.ringkeeper) {
         if case.phrase.is_empty() || !differences.contains(case.phrase) {
-            mismatches.push(format!("{}: docs/tls.md does not list this difference", case.line));
+            mismatches.push(format!("{}: docs/reference/certificates.md does not list this difference", case.line));
         }
     }
     assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));

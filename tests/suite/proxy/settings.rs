@@ -85,7 +85,7 @@ fn a_port_that_is_in_use_is_named_and_exits_with_1() {
 
 #[test]
 fn the_documented_file_is_valid() {
-    let page = include_str!("../../../docs/load-balancing.md");
+    let page = include_str!("../../../docs/operating/proxy.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("an example");
     let server = start(Settings::new());
     let file = server.directory().join("proxy.toml");

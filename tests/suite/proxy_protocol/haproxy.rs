@@ -1,4 +1,4 @@
-//! Runs the HAProxy configuration of docs/load-balancing.md in front of three members.
+//! Runs the HAProxy configuration of docs/operating/haproxy.md in front of three members.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ const PER_ADDRESS: usize = 2;
 
 /// Returns the documented configuration with the addresses of `ensemble`.
 fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
-    let page = include_str!("../../../docs/load-balancing.md");
+    let page = include_str!("../../../docs/operating/haproxy.md");
     let (_, rest) = page.split_once("```haproxy\n").expect("the page has a configuration");
     let mut text = rest.split_once("```").expect("the block ends").0.to_owned();
     let mut replace = |documented: &str, real: &str| {

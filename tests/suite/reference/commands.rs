@@ -19,7 +19,7 @@ subcommands, such as `--log-level` and `--server`, are not repeated for each sub
 const CLI_INTRODUCTION: &str = "
 ## Commands of `ringkeeper cli`
 
-Run one of these as `ringkeeper cli COMMAND`, or type it in the interactive shell. The [guide](../cli.md) has examples.
+Run one of these as `ringkeeper cli COMMAND`, or type it in the interactive shell. The [guide](../applications/cli.md) has examples.
 ";
 
 #[test]

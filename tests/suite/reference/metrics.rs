@@ -20,7 +20,7 @@ const INTRODUCTION: &str = "\
 # Metrics reference
 
 This page lists every metric of the four-letter command `mntr` and of the HTTP endpoint `/metrics`, which uses
-Prometheus's text format. [Operating a server](../operating.md) explains how to collect them.
+Prometheus's text format. [Monitoring](../operating/monitoring.md) explains how to collect them.
 
 | Type | In `mntr` | In `/metrics` |
 |---|---|---|

@@ -8,7 +8,7 @@ use super::{check_page, code, table};
 const INTRODUCTION: &str = "\
 # Settings reference
 
-This page lists every setting that the server knows. [Configuration](../configuration.md) explains how settings are read
+This page lists every setting that the server knows. [Configuration](../operating/configuration.md) explains how settings are read
 and reloaded. `ringkeeper check-config` prints the values that a server would use.
 
 - A name that ends in `*` stands for all names with that prefix, such as `server.1`.

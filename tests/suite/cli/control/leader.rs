@@ -111,7 +111,7 @@ fn a_transfer_needs_no_connection_to_a_leader_that_serves_no_clients() {
 fn the_documented_transfer_works() {
     let ensemble = three(settings());
     transfer(&ensemble, 0, 2);
-    let mut transcript = Transcript::section(BINARY, "tasks.md", "Moving leadership").on(&ensemble);
+    let mut transcript = Transcript::section(BINARY, "operating/ensembles.md", "Moving leadership").on(&ensemble);
     transcript.repeat_next();
     transcript.repeat_next();
     transcript.repeat_next();

@@ -143,10 +143,11 @@ fn the_documented_search_for_a_noisy_client_works() {
     let mut noisy = noisy_session(&ensemble, 1);
     noisy.create("/worker-7", b"", 1).unwrap();
     noisy.get("/", false).unwrap();
-    let mut transcript = Transcript::section(BINARY, "tasks.md", "Finding and stopping a noisy client")
-        .on(&ensemble)
-        .alias("0x2000038a5f40003", format!("{:#x}", noisy.id()))
-        .varying(r"\b(0x[0-9a-f]+|[0-9.]+)\b");
+    let mut transcript =
+        Transcript::section(BINARY, "operating/troubleshooting.md", "Finding and stopping a noisy client")
+            .on(&ensemble)
+            .alias("0x2000038a5f40003", format!("{:#x}", noisy.id()))
+            .varying(r"\b(0x[0-9a-f]+|[0-9.]+)\b");
     transcript.repeat_next();
     transcript.repeat_next();
     transcript.finish();
