@@ -341,7 +341,7 @@ impl ReconfigPreview {
             (Some(before), Some(after)) if before.is_observer != after.is_observer => {
                 format!("{} from now on", role(after))
             }
-            (Some(before), Some(after)) if before != after => "changes its address at its next start".to_owned(),
+            (Some(before), Some(after)) if before != after => "changes its address".to_owned(),
             (_, spec) => format!("stays and {}", spec.map_or("is removed", role)),
         };
         let state = self.survey.as_ref().map(|survey| match survey.others.get(&sid) {

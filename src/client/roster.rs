@@ -58,13 +58,22 @@ impl Roster {
             let listed: Vec<Address> = self.listed(named).into_iter().map(|(_, address)| address).collect();
             self.ask(&listed).await;
         }
-        let listed = self.listed(named);
+        self.assign(&self.listed(named), named)
+    }
+
+    fn assign(&self, listed: &[(Sid, Address)], named: &[Address]) -> Vec<(Sid, Option<Address>)> {
         let id_at = |address: &Address| self.ids.get(address).copied().flatten();
+        // ZooKeeper reports no id. Its members on one host get the other ports that the user has named for that host.
+        let mut spare: Vec<&Address> = named.iter().filter(|address| id_at(address).is_none()).collect();
+        spare.retain(|address| listed.iter().all(|(_, other)| other != *address));
         let locate = |(index, (id, address)): (usize, &(Sid, Address))| {
             let confirmed = [address].into_iter().chain(named).find(|address| id_at(address) == Some(*id));
             // Members on one host can have the same assumed address, which belongs to at most one of them.
             let is_free = id_at(address).is_none() && listed[..index].iter().all(|(_, other)| other != address);
-            (*id, confirmed.or(is_free.then_some(address)).cloned())
+            let on_host = || spare.iter().copied().find(|other| other.host == address.host);
+            let found = confirmed.or(is_free.then_some(address)).or_else(on_host);
+            spare.retain(|other| Some(*other) != found);
+            (*id, found.cloned())
         };
         listed.iter().enumerate().map(locate).collect()
     }
@@ -80,4 +89,21 @@ impl Roster {
 
 fn ask_one(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig)>> {
     Ok(send_command_with(server, COMMAND, transport::process_wide())?.as_deref().and_then(parse_member_list))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_without_ids_on_one_host_get_the_named_ports_once() {
+        let at = |host: &str, port| Address { host: host.into(), port };
+        let listed = [1, 2, 3].map(|id| (Sid::new(id), at("one", 2181)));
+        let ports = |named: &[Address]| -> Vec<Option<u16>> {
+            Roster::default().assign(&listed, named).into_iter().map(|(_, address)| Some(address?.port)).collect()
+        };
+        assert_eq!(ports(&[at("one", 2181), at("one", 2182), at("one", 2183)]), [Some(2181), Some(2182), Some(2183)]);
+        assert_eq!(ports(&[at("one", 2181), at("one", 2182), at("one", 2182)]), [Some(2181), Some(2182), None]);
+        assert_eq!(ports(&[at("one", 2181), at("alias", 2181)]), [Some(2181), None, None]);
+    }
 }
