@@ -31,7 +31,7 @@ use bytes::Bytes;
 use runtime::{socket::Stream, yield_now};
 use rustix::{
     io::Errno,
-    net::{SendAncillaryBuffer, SendFlags, Shutdown, SocketAddrAny, sockopt},
+    net::{Shutdown, sockopt},
 };
 
 pub use handshake::Handshakes;
@@ -88,11 +88,13 @@ impl Connection {
     /// # Errors
     /// If the peer has already disconnected.
     pub(crate) fn new(stream: Stream, options: ConnectionOptions, pool: &Rc<Pool>) -> io::Result<Connection> {
-        sockopt::set_tcp_nodelay(&stream, true)?;
-        if options.keepalive {
-            sockopt::set_socket_keepalive(&stream, true)?;
+        if let Some(socket) = stream.descriptor() {
+            sockopt::set_tcp_nodelay(socket, true)?;
+            if options.keepalive {
+                sockopt::set_socket_keepalive(socket, true)?;
+            }
         }
-        let peer = canonical(rustix::net::getpeername(&stream)?.ok_or(Errno::NOTCONN)?)?;
+        let peer = canonical(stream.peer_addr()?);
         Ok(Connection {
             stream,
             outbox: RefCell::new(ReplyBuffer::new(pool)),
@@ -141,7 +143,7 @@ impl Connection {
     /// # Errors
     /// If the system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        canonical(rustix::net::getsockname(&self.stream)?)
+        self.stream.local_addr().map(canonical)
     }
 
     /// Returns whether the connection uses TLS.
@@ -292,9 +294,8 @@ impl Connection {
             return Ok(Flushed::All);
         }
         match self.send()? {
-            Ok(_) if self.pending_bytes() == 0 => Ok(Flushed::All),
-            Ok(_) | Err(Errno::AGAIN | Errno::INTR) => Ok(Flushed::Remainder),
-            Err(error) => Err(error.into()),
+            Some(_) if self.pending_bytes() == 0 => Ok(Flushed::All),
+            _ => Ok(Flushed::Remainder),
         }
     }
 
@@ -312,10 +313,9 @@ impl Connection {
         let _reset = ResetOnDrop(&self.is_flushing);
         while self.pending_bytes() > 0 {
             match self.send()? {
-                Ok(_) if self.pending_bytes() == 0 => break,
-                Ok(_) => yield_now().await,
-                Err(Errno::AGAIN | Errno::INTR) => poll_fn(|cx| self.poll_until_writable(cx)).await?,
-                Err(error) => return Err(error.into()),
+                Some(_) if self.pending_bytes() == 0 => break,
+                Some(_) => yield_now().await,
+                None => poll_fn(|cx| self.poll_until_writable(cx)).await?,
             }
         }
         Ok(())
@@ -341,23 +341,22 @@ impl Connection {
         }
     }
 
-    /// Makes one non-blocking attempt to send the front of the outgoing buffer. The outer error comes from TLS.
-    fn send(&self) -> io::Result<Result<usize, Errno>> {
+    /// Makes one non-blocking attempt to send the front of the outgoing buffer. Returns `None` if the socket has no room.
+    fn send(&self) -> io::Result<Option<usize>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let used = outbox.slices(&mut slices, SEND_BYTES_MAX);
         if used == 0 {
-            return Ok(Ok(0));
+            return Ok(Some(0));
         }
-        let (socket, flags) = (&self.stream, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
-        let sent = match &slices[..used] {
-            [one] => rustix::net::send(socket, one, flags),
-            many => rustix::net::sendmsg(socket, many, &mut SendAncillaryBuffer::default(), flags),
-        };
-        if let Ok(sent) = sent {
-            outbox.advance(sent);
+        match self.stream.try_write(&slices[..used]) {
+            Ok(sent) => {
+                outbox.advance(sent);
+                Ok(Some(sent))
+            }
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(None),
+            Err(error) => Err(error),
         }
-        Ok(sent)
     }
 
     /// Shuts down both directions immediately. The reader sees the end of the stream, and a waiting `flush` fails.
@@ -365,7 +364,7 @@ impl Connection {
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
             // Fails only when the peer has already broken the connection.
-            let _ = rustix::net::shutdown(&self.stream, Shutdown::Both);
+            let _ = self.stream.shutdown(Shutdown::Both);
         }
     }
 
@@ -392,7 +391,7 @@ impl Connection {
                 sealed.end();
                 self.flush().await?;
             }
-            rustix::net::shutdown(&self.stream, Shutdown::Write)?;
+            self.stream.shutdown(Shutdown::Write)?;
             while poll_fn(|cx| self.poll_socket(cx, inbox)).await? > 0 {
                 inbox.skip(inbox.bytes().len());
                 if self.last_receive_was_full.take() {
@@ -416,10 +415,9 @@ impl Drop for Connection {
 }
 
 /// Converts a socket's address. An IPv4 address that is mapped into IPv6 is returned as IPv4.
-fn canonical(address: SocketAddrAny) -> io::Result<SocketAddr> {
-    let mut address = SocketAddr::try_from(address)?;
+fn canonical(mut address: SocketAddr) -> SocketAddr {
     address.set_ip(address.ip().to_canonical());
-    Ok(address)
+    address
 }
 
 struct ResetOnDrop<'c>(&'c Cell<bool>);

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use runtime::socket::{self, Stream};
+use runtime::socket::{self, Stream, Unbound};
 use rustix::{
     io::Errno,
     net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt},
@@ -80,21 +80,15 @@ impl Listener {
     /// # Errors
     /// If the port is in use, the address is not local, or binding a port below 1024 is not permitted.
     pub fn bind(address: ListenAddress, options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Listener> {
-        let socket = match address {
-            ListenAddress::At(address) => listen_at(address, options)?,
-            ListenAddress::Any { port } => match listen_at((Ipv6Addr::UNSPECIFIED, port).into(), options) {
-                Err(error) if ADDRESS_UNAVAILABLE.contains(&error) => {
-                    listen_at((Ipv4Addr::UNSPECIFIED, port).into(), options)?
-                }
+        let listen = |address| socket::Listener::at(address, || Ok(listen_at(address, options)?));
+        let inner = match address {
+            ListenAddress::At(address) => listen(address)?,
+            ListenAddress::Any { port } => match listen((Ipv6Addr::UNSPECIFIED, port).into()) {
+                Err(error) if is_missing(&error) => listen((Ipv4Addr::UNSPECIFIED, port).into())?,
                 listening => listening?,
             },
         };
-        Ok(Listener {
-            inner: socket::Listener::new(socket)?,
-            connection: options.connection,
-            pool: Rc::clone(pool),
-            attempts: Cell::new(0),
-        })
+        Ok(Listener { inner, connection: options.connection, pool: Rc::clone(pool), attempts: Cell::new(0) })
     }
 
     /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
@@ -125,7 +119,7 @@ impl Listener {
     /// # Errors
     /// If the system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(rustix::net::getsockname(&self.inner)?.try_into()?)
+        self.inner.local_addr()
     }
 
     /// Accepts the next connection, skipping peers that have already disconnected. If file descriptors or memory run
@@ -181,7 +175,7 @@ impl Listener {
 /// An accepted connection that is not yet bound to an executor. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Accepted {
-    socket: OwnedFd,
+    socket: Unbound,
     connection: ConnectionOptions,
 }
 

@@ -8,13 +8,15 @@
 //! - Unsynced writes may survive a crash completely, partly or not at all, and in any order.
 //! - After a failed `write_durable` or `sync`, the state of the file's unsynced bytes is permanently unknown.
 //!
-//! Files are read only through memory maps. Locking is in [`lock`](crate::lock), and all policy is left to the callers.
+//! The log and the snapshots are read through memory maps. Locking is in [`lock`](crate::lock), and all policy is left to the callers.
 
 use std::future::Future;
 use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+use crate::scrub::ScrubTarget;
 
 /// The unit of every write, in bytes. It is the page size, and at least the physical block size of any suitable disk.
 ///
@@ -72,6 +74,17 @@ pub struct Entry {
     pub name: String,
     /// Length of the file, in bytes.
     pub len: u64,
+}
+
+/// What a name leads to. A file that replaces another under the same name has other metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Metadata {
+    /// Whether it is a directory.
+    pub is_dir: bool,
+    /// The inode number.
+    pub inode: u64,
+    /// When it was created, if the file system records that.
+    pub created: Option<SystemTime>,
 }
 
 /// The reason given in error messages for an unreadable page of a mapped file.
@@ -155,6 +168,32 @@ pub trait Disk: Clone + 'static {
     ) -> impl Future<Output = io::Result<T>> {
         async { Ok(call()) }
     }
+    /// Returns the metadata of a file or directory.
+    fn metadata(&self, path: &Path) -> io::Result<Metadata>;
+    /// Like [`metadata`](Disk::metadata), but only the calling task waits for the disk.
+    fn metadata_async(&self, path: &Path) -> impl Future<Output = io::Result<Metadata>> {
+        async { self.metadata(path) }
+    }
+    /// Returns whether a file or directory is known to exist.
+    fn exists(&self, path: &Path) -> bool {
+        self.metadata(path).is_ok()
+    }
+    /// Returns whether a directory is known to exist.
+    fn is_dir(&self, path: &Path) -> bool {
+        self.metadata(path).is_ok_and(|metadata| metadata.is_dir)
+    }
+    /// Returns the names of the files and directories in `dir`, in any order.
+    fn names(&self, dir: &Path) -> io::Result<Vec<String>>;
+    /// Reads a small file that [`write_text`](Disk::write_text) has written. After a crash, it may hold anything.
+    fn read_text(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// Like [`read_text`](Disk::read_text), but only the calling task waits for the disk.
+    fn read_text_async(&self, path: &Path) -> impl Future<Output = io::Result<Vec<u8>>> {
+        async { self.read_text(path) }
+    }
+    /// Creates a small file or overwrites it in place, and makes its contents durable.
+    fn write_text(&self, path: &Path, text: &str) -> impl Future<Output = io::Result<()>>;
+    /// Returns a file for the scrubber to verify on another thread.
+    fn scrub_target(&self, path: &Path) -> ScrubTarget;
 }
 
 /// A file that is open for writing.

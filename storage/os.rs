@@ -7,7 +7,7 @@
 //!   write may occasionally wait for the journal.
 //! - Writes and syncs with [`Wait::Blocking`], which is used when no other task would be delayed. A worker thread and its two
 //!   wake-ups cost a third of a sync.
-//! - `map` and `free`, which are not async. A server that is serving uses `map_async` and `free_async`, except that a log
+//! - `map`, `free` and the other methods that are not async. A server that is serving uses the async ones, except that a log
 //!   whose space cannot be allocated in advance checks the free space after each batch.
 //!
 //! There are fallbacks for file systems that lack a feature:
@@ -24,7 +24,8 @@ mod space;
 mod tests;
 
 use std::cell::Cell;
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::Write as _;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::{LazyLock, mpsc};
@@ -34,7 +35,8 @@ use std::{fs, io, thread};
 use runtime::file::{unblock, unblock_read};
 use rustix::fs::{OFlags, statfs};
 
-use crate::disk::{Disk, Entry, FreeSpace, OpenMode, Strategy};
+use crate::disk::{Disk, Entry, FreeSpace, Metadata, OpenMode, Strategy};
+use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
 pub use file::{AlignedBuffer, OsBuffer, OsFile};
 use space::SpaceTracker;
@@ -137,6 +139,45 @@ impl Disk for OsDisk {
     async fn unblock<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         unblock_read(move || Ok(call())).await
     }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        metadata(path)
+    }
+
+    async fn metadata_async(&self, path: &Path) -> io::Result<Metadata> {
+        unblock_at(path, metadata).await
+    }
+
+    fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
+        fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    }
+
+    fn read_text(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
+    }
+
+    async fn read_text_async(&self, path: &Path) -> io::Result<Vec<u8>> {
+        unblock_at(path, |path| fs::read(path)).await
+    }
+
+    async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
+        let (path, text) = (path.to_owned(), text.to_owned());
+        unblock(move || {
+            let mut file = fs::File::create(path)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        })
+        .await
+    }
+
+    fn scrub_target(&self, path: &Path) -> ScrubTarget {
+        ScrubTarget::on_disk(path)
+    }
+}
+
+fn metadata(path: &Path) -> io::Result<Metadata> {
+    let found = fs::metadata(path)?;
+    Ok(Metadata { is_dir: found.is_dir(), inode: found.ino(), created: found.created().ok() })
 }
 
 /// Runs a blocking call for `path` on a file thread.

@@ -11,19 +11,21 @@
 
 mod direct;
 mod error;
+mod target;
 #[cfg(test)]
 mod tests;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::disk::{BLOCK, Disk};
 use crate::log::Log;
 use crate::record::{BATCH_HEADER_LEN, Batch, FLAG_CLOSES, SegmentId};
 use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
 use crate::snapshot::{self, ChunkScan, TAIL_LEN_MAX};
-use direct::DirectReader;
 pub use error::VerifyError;
 use error::damaged;
+use target::Reader;
+pub use target::ScrubTarget;
 
 /// The durable part of a segment, as the log has it in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,15 +66,20 @@ impl DurableSegment {
         self.open_end.is_some()
     }
 
-    /// Verifies the segment, and returns its end. `previous` is the end of the segment before it, if that is known.
+    /// Verifies the segment in `target`, and returns its end. `previous` is the end of the segment before it, if that is known.
     ///
     /// `on_read` is called with the length of each read, and may sleep. One batch at a time is held in memory.
     ///
     /// # Errors
     /// See [`VerifyError`].
-    pub fn verify(&self, previous: Option<Cursor>, on_read: &mut dyn FnMut(u64)) -> Result<Cursor, VerifyError> {
+    pub fn verify(
+        &self,
+        target: &ScrubTarget,
+        previous: Option<Cursor>,
+        on_read: &mut dyn FnMut(u64),
+    ) -> Result<Cursor, VerifyError> {
         let end = self.cut_at.or(self.open_end);
-        let mut file = DirectReader::open(&self.path, end, on_read)?;
+        let mut file = target.open(end, on_read)?;
         let header = self.verify_header(&mut file, previous)?;
         let (mut cursor, limit) = (Cursor::start(&header), end.unwrap_or(header.segment_len));
         while end.is_none_or(|end| cursor.offset < end) {
@@ -98,7 +105,7 @@ impl DurableSegment {
         Ok(cursor)
     }
 
-    fn verify_header(&self, file: &mut DirectReader<'_>, previous: Option<Cursor>) -> Result<Header, VerifyError> {
+    fn verify_header(&self, file: &mut Reader<'_>, previous: Option<Cursor>) -> Result<Header, VerifyError> {
         let header = match segment::header(file.read(0..BLOCK as u64)?) {
             HeaderStatus::Header(header) if header.home == self.id => header,
             _ => return Err(damaged(&self.path, 0, "the segment header is missing or corrupt")),
@@ -114,15 +121,15 @@ impl DurableSegment {
     }
 }
 
-/// Verifies every byte of the snapshot at `seq`, which is stored in `path`. The payload is not decoded.
+/// Verifies every byte of the snapshot at `seq`, which is stored in `target`. The payload is not decoded.
 ///
 /// `on_read` is called with the length of each read, and may sleep. One chunk at a time is held in memory.
 ///
 /// # Errors
 /// See [`VerifyError`].
-pub fn verify_snapshot(path: &Path, seq: u64, on_read: &mut dyn FnMut(u64)) -> Result<(), VerifyError> {
-    let at = |(offset, reason): (usize, &str)| damaged(path, offset as u64, reason);
-    let mut file = DirectReader::open(path, None, on_read)?;
+pub fn verify_snapshot(target: &ScrubTarget, seq: u64, on_read: &mut dyn FnMut(u64)) -> Result<(), VerifyError> {
+    let at = |(offset, reason): (usize, &str)| damaged(&target.path, offset as u64, reason);
+    let mut file = target.open(None, on_read)?;
     let len = file.file_len();
     let head = file.read(0..len.min(BLOCK as u64))?.to_vec();
     let tail = file.read(len.saturating_sub(TAIL_LEN_MAX as u64)..len)?;

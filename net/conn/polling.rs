@@ -21,13 +21,19 @@ impl Connection {
 
     /// Returns whether the peer has closed or reset the connection, even if some of its bytes are still unread.
     pub fn has_peer_closed(&self) -> bool {
-        poll(&mut [PollFd::new(&self.stream, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+        let is_closed =
+            |socket| poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1);
+        self.stream.descriptor().is_some_and(is_closed)
     }
 
     /// Closes the connection so that dropping it sends a reset. Bytes that the kernel has not sent by then are discarded.
     pub fn reset_on_drop(&self) {
         // An orderly shutdown remains if the option cannot be set.
-        if sockopt::set_socket_linger(&self.stream, Some(Duration::ZERO)).is_ok() {
+        if self
+            .stream
+            .descriptor()
+            .is_some_and(|socket| sockopt::set_socket_linger(socket, Some(Duration::ZERO)).is_ok())
+        {
             self.is_closed.set(true);
         }
     }

@@ -35,13 +35,13 @@ const COMMANDS: [&str; 19] = [
 ];
 
 /// Builds the configuration. Errors are added to `settings.problems`, and the result is valid only if there are none.
-pub(super) fn build(settings: &mut Settings, file: Option<&Path>) -> Config {
+pub(super) fn build(settings: &mut Settings, file: Option<&Path>, my_id: Option<&str>) -> Config {
     check_sasl_between_servers(settings);
     let logins = sasl::read(settings);
     let (members, groups) = members::read(settings);
     let tls = tls::clients(settings);
     let (data_dir, data_log_dir) = directories(settings, file);
-    let my_id = membership::read_my_id(settings, &data_dir);
+    let my_id = membership::read_my_id(settings, &data_dir, my_id);
     let ours = membership::own_entry(&members, &my_id).map(|ours| ours.sid);
     let ours = members.iter().find(|listed| Some(listed.member.sid) == ours);
     let (client_addresses, client_port) = client_port::build(settings, file, ours);

@@ -42,7 +42,7 @@ pub use auth::{
 };
 pub use keys::listing;
 pub use limits::{ConnectionThrottle, Containers, LargeRequests, RequestThrottle, Whitelist};
-pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, without_secrets};
+pub use load::{LoadError, LoadedConfig, fuzz_zoo_cfg, load, load_texts, without_secrets};
 pub use membership::{ElectionTimes, LocalSessions, Member, Membership, PeerListen, Quorum};
 pub use origin::{ConfigDiagnostic, Origin};
 pub use proxy_protocol::ProxyProtocol;

@@ -51,7 +51,21 @@ pub fn load(file: Option<&Path>, defines: &[Define]) -> Result<LoadedConfig, Loa
     };
     let mut settings = Settings::merge(defines, file.zip(properties.as_deref()));
     settings.warnings.extend(encoding);
-    let config = build::build(&mut settings, file);
+    finish(settings, file, None)
+}
+
+/// Like [`load`], with the texts of `file` and of `myid` instead of their contents on disk. It is for the simulator.
+///
+/// # Errors
+/// If a setting is invalid.
+#[doc(hidden)]
+pub fn load_texts(file: &Path, text: &str, my_id: &str, defines: &[Define]) -> Result<LoadedConfig, LoadError> {
+    let properties = parse(file, text.as_bytes())?;
+    finish(Settings::merge(defines, Some((file, &properties))), Some(file), Some(my_id))
+}
+
+fn finish(mut settings: Settings, file: Option<&Path>, my_id: Option<&str>) -> Result<LoadedConfig, LoadError> {
+    let config = build::build(&mut settings, file, my_id);
     let effective = effective(&settings, config.membership.is_some());
     let mut warnings = settings.warnings;
     warnings.sort_by_key(|warning| sort_key(&warning.origin));
@@ -93,13 +107,20 @@ fn read(path: &Path) -> Result<(Vec<properties::Property>, Option<ConfigDiagnost
         LoadError { problems: vec![problem], warnings: Vec::new() }
     };
     let bytes = user_file::read(path, TEXT_LEN_MAX).map_err(|error| failed(format!("cannot be read: {error}")))?;
-    let at = |line| Origin::File { path: Arc::new(path.to_owned()), line };
-    let properties = properties::parse(&bytes).map_err(|error| {
-        let problem = ConfigDiagnostic::new(&at(error.line), "syntax", error.to_string());
-        LoadError { problems: vec![problem], warnings: Vec::new() }
-    })?;
+    let properties = parse(path, &bytes)?;
     let text = "is UTF-16, which ZooKeeper and its scripts cannot read; save the file as UTF-8";
-    Ok((properties, properties::is_utf16(&bytes).then(|| ConfigDiagnostic::new(&at(1), "encoding", text))))
+    Ok((properties, properties::is_utf16(&bytes).then(|| ConfigDiagnostic::new(&line_of(path, 1), "encoding", text))))
+}
+
+fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<properties::Property>, LoadError> {
+    properties::parse(bytes).map_err(|error| {
+        let problem = ConfigDiagnostic::new(&line_of(path, error.line), "syntax", error.to_string());
+        LoadError { problems: vec![problem], warnings: Vec::new() }
+    })
+}
+
+fn line_of(path: &Path, line: u32) -> Origin {
+    Origin::File { path: Arc::new(path.to_owned()), line }
 }
 
 /// Returns the settings that have an effect on an ensemble member or on a standalone server.

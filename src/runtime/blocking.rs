@@ -4,6 +4,7 @@
 //! do not depend on a particular executor: the admin port's tokio runtime uses them too.
 
 use std::collections::VecDeque;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,6 +13,8 @@ use std::{fmt, io, thread};
 use futures_channel::oneshot;
 use rustix::process::getpid;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
+
+use crate::environment;
 
 /// A thread exits after it has been idle for this long, unless its pool keeps it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -112,6 +115,12 @@ impl ThreadPool {
         if state.calls == self.0.calls_max {
             return Err(BlockingError::Busy(state.calls));
         }
+        if let Some(environment) = environment::current() {
+            state.calls += 1;
+            let shared = Arc::clone(&self.0);
+            environment.run_blocking(self.0.name, Box::new(move || shared.finish(call)));
+            return Ok(());
+        }
         if state.threads <= state.calls && state.threads < self.0.threads_max {
             let shared = Arc::clone(&self.0);
             match thread::Builder::new().name(self.0.name.into()).spawn(move || shared.work()) {
@@ -127,6 +136,24 @@ impl ThreadPool {
         drop(state);
         self.0.queued.notify_one();
         Ok(())
+    }
+}
+
+/// Blocks the calling thread of a pool for `time`. On a simulated machine, a blocking call takes no time of its own.
+pub fn pause(time: Duration) {
+    if environment::current().is_none() {
+        thread::sleep(time);
+    }
+}
+
+/// Looks up the addresses of a host, with port 0. It blocks.
+///
+/// # Errors
+/// The resolver fails, or does not know the name.
+pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
+    match environment::current() {
+        Some(environment) => Ok(environment.resolve(host)?.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect()),
+        None => Ok((host, 0).to_socket_addrs()?.collect()),
     }
 }
 
@@ -158,9 +185,14 @@ impl Shared {
             };
             drop(state);
             // The panic hook has logged the panic, and the caller sees its channel close.
-            drop(catch_unwind(AssertUnwindSafe(call)));
-            self.state().calls -= 1;
+            self.finish(|| drop(catch_unwind(AssertUnwindSafe(call))));
         }
+    }
+
+    /// Runs a call that has been counted.
+    fn finish(&self, call: impl FnOnce()) {
+        call();
+        self.state().calls -= 1;
     }
 }
 

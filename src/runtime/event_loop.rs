@@ -13,6 +13,7 @@
 
 mod epoll;
 mod scheduler;
+pub(crate) mod simulated;
 mod timers;
 
 use std::cell::RefCell;
@@ -22,6 +23,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
+
+use rustix::event::{EventfdFlags, eventfd};
+use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
 
 use crate::source::Source;
 use crate::sys::uring::Ring;
@@ -41,7 +45,8 @@ thread_local! {
 pub(crate) struct EventLoop {
     pub scheduler: Rc<Scheduler>,
     pub timers: Timers,
-    poller: Poller,
+    /// `None` on a simulated machine.
+    poller: Option<Poller>,
     /// How long the loop keeps polling after its last task before it sleeps.
     spin: Duration,
 }
@@ -69,10 +74,22 @@ impl EventLoop {
     }
 
     fn new(poller: Poller, spin: Duration) -> io::Result<Rc<EventLoop>> {
-        let (scheduler, timers) = (Scheduler::new()?, Timers::new()?);
-        poller.watch(&Source::wake_up(scheduler.eventfd().try_clone_to_owned()?))?;
-        poller.watch(&Source::wake_up(timers.timerfd().try_clone_to_owned()?))?;
-        Ok(Rc::new(EventLoop { scheduler: Rc::new(scheduler), timers, poller, spin }))
+        let eventfd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let timerfd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
+        poller.watch(&Source::wake_up(eventfd.try_clone()?))?;
+        poller.watch(&Source::wake_up(timerfd.try_clone()?))?;
+        let (scheduler, timers) = (Rc::new(Scheduler::new(Some(eventfd))), Timers::new(Some(timerfd)));
+        Ok(Rc::new(EventLoop { scheduler, timers, poller: Some(poller), spin }))
+    }
+
+    /// Creates a loop that never polls or sleeps, and so needs no descriptors.
+    fn without_poller() -> Rc<EventLoop> {
+        let (scheduler, timers) = (Rc::new(Scheduler::new(None)), Timers::new(None));
+        Rc::new(EventLoop { scheduler, timers, poller: None, spin: Duration::ZERO })
+    }
+
+    fn poller(&self) -> &Poller {
+        self.poller.as_ref().expect("a simulated executor has no real sockets, and does not sleep")
     }
 
     /// Returns the event loop that is running on this thread. `None` means that the driver is glommio, or that there is
@@ -83,7 +100,7 @@ impl EventLoop {
 
     /// Returns the ring of the event loop that is running on this thread, if it has one.
     pub fn current_ring() -> Option<Rc<RefCell<Ring>>> {
-        match &EventLoop::current()?.poller {
+        match EventLoop::current()?.poller.as_ref()? {
             Poller::Uring(ring) => Some(Rc::clone(ring)),
             Poller::Epoll(_) => None,
         }
@@ -123,7 +140,7 @@ impl EventLoop {
         if sleeps {
             self.timers.arm();
         }
-        match &self.poller {
+        match self.poller() {
             Poller::Uring(ring) => ring.borrow_mut().poll(sleeps),
             Poller::Epoll(epoll) => epoll.borrow_mut().poll(sleeps),
         }
@@ -132,7 +149,7 @@ impl EventLoop {
     /// Starts watching a socket.
     pub fn register(self: Rc<Self>, socket: OwnedFd) -> io::Result<Registration> {
         let source = Source::socket(socket);
-        let key = self.poller.watch(&source)?;
+        let key = self.poller().watch(&source)?;
         Ok(Registration { source, event_loop: self, key })
     }
 }
@@ -148,7 +165,7 @@ impl Poller {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        match &self.event_loop.poller {
+        match self.event_loop.poller() {
             Poller::Uring(ring) => ring.borrow_mut().unwatch(self.key),
             Poller::Epoll(epoll) => epoll.borrow_mut().unwatch(self.key),
         }

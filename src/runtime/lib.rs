@@ -9,9 +9,13 @@
 //!
 //! Scheduling is cooperative. A task runs until it awaits something that is not ready, so long-running work must call
 //! [`yield_now`].
+//!
+//! A simulator can replace the machine behind this crate: see [`environment`].
 
 mod aliases;
 pub mod blocking;
+mod clock;
+pub mod environment;
 mod event_loop;
 mod executor;
 pub mod file;
@@ -22,11 +26,14 @@ mod sys;
 mod task;
 #[cfg(test)]
 mod tests;
+mod thread;
 mod time;
 
 #[doc(hidden)]
 pub use aliases::{builder, make, run};
+pub use clock::{now, since, uptime_at, wall_clock};
 pub use executor::{Executor, RuntimeError, run_with_files, run_with_sockets};
 pub use task::{Task, spawn, yield_now};
+pub use thread::{ExecutorThread, start_executor};
 pub use time::{sleep, sleep_until, timeout};
 pub use tuning::Driver;

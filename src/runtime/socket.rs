@@ -1,7 +1,7 @@
 //! TCP sockets on the current executor.
 //!
-//! These types only wait. Socket options, addresses and sends that must not wait use the descriptor directly. A
-//! connection moves between executors as an [`OwnedFd`].
+//! Socket options are set on the descriptor, which a [simulated](crate::environment) socket does not have. A connection
+//! moves between executors as an [`Unbound`].
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -11,16 +11,19 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use std::{fmt, io};
+use std::{fmt, io, io::IoSlice};
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::{TcpListener, TcpStream};
 use rustix::io::{Errno, ioctl_fionbio};
-use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, Shutdown, SocketFlags, SocketType};
+use rustix::net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, SocketFlags, SocketType};
 
+use crate::environment::{self, SimulatedListener, SimulatedStream};
 use crate::event_loop::{EventLoop, Registration};
 use crate::glommio_driver::into_io_error;
 use crate::sys::glommio_fd::{SharedStream, adopt};
+
+const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 /// A connected socket. At most one task may wait to read at a time, and at most one to write.
 ///
@@ -30,22 +33,36 @@ pub struct Stream(StreamKind);
 enum StreamKind {
     Glommio(Box<SharedStream>),
     EventLoop(Registration),
+    Simulated(Box<dyn SimulatedStream>),
+}
+
+/// A connected socket that no executor uses yet. Dropping it closes the connection.
+pub struct Unbound(UnboundKind);
+
+enum UnboundKind {
+    Os(OwnedFd),
+    Simulated(Box<dyn SimulatedStream>),
 }
 
 /// A listening socket. At most one task may wait in [`accept`](Listener::accept) at a time.
-pub struct Listener {
-    socket: OwnedFd,
-    kind: ListenerKind,
-}
+pub struct Listener(ListenerKind);
 
 enum ListenerKind {
     /// glommio does not give up the descriptor of an accepted connection, so it must be duplicated. If that fails, the
     /// connection is kept in `accepted` for the next attempt.
     Glommio {
+        socket: OwnedFd,
         listener: TcpListener,
         accepted: RefCell<Option<Box<SharedStream>>>,
     },
     EventLoop(Registration),
+    Simulated(Box<dyn SimulatedListener>),
+}
+
+impl From<OwnedFd> for Unbound {
+    fn from(socket: OwnedFd) -> Unbound {
+        Unbound(UnboundKind::Os(socket))
+    }
 }
 
 impl Stream {
@@ -53,10 +70,11 @@ impl Stream {
     ///
     /// # Errors
     /// The kernel is out of memory, or the user has reached `fs.epoll.max_user_watches`.
-    pub fn new(socket: OwnedFd) -> io::Result<Stream> {
-        Ok(Stream(match EventLoop::current() {
-            Some(event_loop) => StreamKind::EventLoop(event_loop.register(socket)?),
-            None => StreamKind::Glommio(Box::new(SharedStream::new(adopt(socket)))),
+    pub fn new(socket: impl Into<Unbound>) -> io::Result<Stream> {
+        Ok(Stream(match (socket.into().0, EventLoop::current()) {
+            (UnboundKind::Simulated(stream), _) => StreamKind::Simulated(stream),
+            (UnboundKind::Os(socket), Some(event_loop)) => StreamKind::EventLoop(event_loop.register(socket)?),
+            (UnboundKind::Os(socket), None) => StreamKind::Glommio(Box::new(SharedStream::new(adopt(socket)))),
         }))
     }
 
@@ -68,6 +86,11 @@ impl Stream {
     /// # Cancel safety
     /// If cancelled, no connection remains.
     pub async fn connect(address: SocketAddr, timeout: Duration) -> io::Result<Stream> {
+        if let Some(stream) = environment::current().map(|environment| environment.connect(address, timeout)) {
+            let stream = stream?;
+            poll_fn(|cx| stream.poll_connected(cx)).await?;
+            return Ok(Stream(StreamKind::Simulated(stream)));
+        }
         let Some(event_loop) = EventLoop::current() else {
             let stream = TcpStream::connect_timeout(address, timeout).await?;
             return Ok(Stream(StreamKind::Glommio(Box::new(SharedStream::new(stream)))));
@@ -89,6 +112,7 @@ impl Stream {
                 }
                 Poll::Ready(Ok(len))
             }
+            StreamKind::Simulated(stream) => stream.poll_read(cx, buffer),
         }
     }
 
@@ -97,10 +121,84 @@ impl Stream {
         match &self.0 {
             StreamKind::Glommio(stream) => Pin::new(&mut *stream.io()).poll_write(cx, bytes),
             StreamKind::EventLoop(Registration { source, .. }) => {
-                source.poll_write(cx, || net::send(source, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL))
+                source.poll_write(cx, || net::send(source, bytes, SEND_FLAGS))
             }
+            StreamKind::Simulated(stream) => stream.poll_write(Some(cx.waker()), &[IoSlice::new(bytes)]),
         }
     }
+
+    /// Writes a prefix of `slices` in one system call, without waiting.
+    ///
+    /// # Errors
+    /// [`WouldBlock`](io::ErrorKind::WouldBlock) if the socket has no room. Otherwise the connection is broken.
+    pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match (self.backend(), slices) {
+            (Backend::Os(socket), [one]) => Ok(net::send(socket, one, SEND_FLAGS)?),
+            (Backend::Os(socket), _) => {
+                Ok(net::sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), SEND_FLAGS)?)
+            }
+            (Backend::Simulated(stream), _) => match stream.poll_write(None, slices) {
+                Poll::Ready(written) => written,
+                Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+            },
+        }
+    }
+
+    /// Shuts down one direction or both.
+    ///
+    /// # Errors
+    /// The peer has already broken the connection.
+    pub fn shutdown(&self, how: Shutdown) -> io::Result<()> {
+        match self.backend() {
+            Backend::Os(socket) => net::shutdown(socket, how)?,
+            Backend::Simulated(stream) => stream.shutdown(),
+        }
+        Ok(())
+    }
+
+    /// Returns this side's address.
+    ///
+    /// # Errors
+    /// The system call fails.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self.backend() {
+            Backend::Os(socket) => Ok(net::getsockname(socket)?.try_into()?),
+            Backend::Simulated(stream) => Ok(stream.local_addr()),
+        }
+    }
+
+    /// Returns the other side's address.
+    ///
+    /// # Errors
+    /// The peer has already disconnected.
+    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+        match self.backend() {
+            Backend::Os(socket) => Ok(net::getpeername(socket)?.ok_or(Errno::NOTCONN)?.try_into()?),
+            Backend::Simulated(stream) => Ok(stream.peer_addr()),
+        }
+    }
+
+    /// Returns the descriptor, unless the socket is simulated.
+    pub fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        match self.backend() {
+            Backend::Os(socket) => Some(socket),
+            Backend::Simulated(_) => None,
+        }
+    }
+
+    fn backend(&self) -> Backend<'_> {
+        match &self.0 {
+            StreamKind::Glommio(stream) => Backend::Os(stream.as_fd()),
+            StreamKind::EventLoop(registration) => Backend::Os(registration.source.as_fd()),
+            StreamKind::Simulated(stream) => Backend::Simulated(&**stream),
+        }
+    }
+}
+
+/// What executes the calls that do not wait.
+enum Backend<'s> {
+    Os(BorrowedFd<'s>),
+    Simulated(&'s dyn SimulatedStream),
 }
 
 async fn connect(event_loop: Rc<EventLoop>, address: SocketAddr) -> io::Result<Registration> {
@@ -128,14 +226,38 @@ impl Listener {
     /// # Errors
     /// The process is out of file descriptors or memory.
     pub fn new(socket: OwnedFd) -> io::Result<Listener> {
-        let (event_loop, watched) = (EventLoop::current(), socket.try_clone()?);
+        let event_loop = EventLoop::current();
         // glommio needs a blocking socket, because io_uring's accept would return immediately on a non-blocking one.
         ioctl_fionbio(&socket, event_loop.is_some())?;
-        let kind = match event_loop {
-            Some(event_loop) => ListenerKind::EventLoop(event_loop.register(watched)?),
-            None => ListenerKind::Glommio { listener: adopt(watched), accepted: RefCell::default() },
-        };
-        Ok(Listener { socket, kind })
+        Ok(Listener(match event_loop {
+            Some(event_loop) => ListenerKind::EventLoop(event_loop.register(socket)?),
+            None => {
+                ListenerKind::Glommio { listener: adopt(socket.try_clone()?), socket, accepted: RefCell::default() }
+            }
+        }))
+    }
+
+    /// Listens at `address`. `open` creates the listening socket, unless the machine is simulated.
+    ///
+    /// # Errors
+    /// The address cannot be used, or as [`new`](Listener::new).
+    pub fn at(address: SocketAddr, open: impl FnOnce() -> io::Result<OwnedFd>) -> io::Result<Listener> {
+        match environment::current() {
+            Some(environment) => Ok(Listener(ListenerKind::Simulated(environment.listen(address)?))),
+            None => Listener::new(open()?),
+        }
+    }
+
+    /// Returns the address that it listens on.
+    ///
+    /// # Errors
+    /// The system call fails.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match &self.0 {
+            ListenerKind::Glommio { socket, .. } => Ok(net::getsockname(socket)?.try_into()?),
+            ListenerKind::EventLoop(Registration { source, .. }) => Ok(net::getsockname(source)?.try_into()?),
+            ListenerKind::Simulated(listener) => Ok(listener.local_addr()),
+        }
     }
 
     /// Waits for the next connection.
@@ -145,17 +267,26 @@ impl Listener {
     ///
     /// # Cancel safety
     /// On glommio, a connection that arrives during cancellation may be leaked without being closed.
-    pub async fn accept(&self) -> io::Result<OwnedFd> {
-        match &self.kind {
-            ListenerKind::Glommio { listener, accepted } => {
+    pub async fn accept(&self) -> io::Result<Unbound> {
+        match &self.0 {
+            ListenerKind::Glommio { listener, accepted, .. } => {
                 let stream = match accepted.take() {
                     Some(stream) => stream,
                     None => Box::new(SharedStream::new(listener.accept().await.map_err(into_io_error)?)),
                 };
-                stream.as_fd().try_clone_to_owned().inspect_err(|_| drop(accepted.replace(Some(stream))))
+                stream
+                    .as_fd()
+                    .try_clone_to_owned()
+                    .map(Unbound::from)
+                    .inspect_err(|_| drop(accepted.replace(Some(stream))))
             }
             ListenerKind::EventLoop(Registration { source, .. }) => {
-                poll_fn(|cx| source.poll_read(cx, || net::accept_with(source, SocketFlags::CLOEXEC))).await
+                poll_fn(|cx| source.poll_read(cx, || net::accept_with(source, SocketFlags::CLOEXEC)))
+                    .await
+                    .map(Unbound::from)
+            }
+            ListenerKind::Simulated(listener) => {
+                Ok(Unbound(UnboundKind::Simulated(poll_fn(|cx| listener.poll_accept(cx)).await)))
             }
         }
     }
@@ -164,33 +295,28 @@ impl Listener {
 impl Drop for Listener {
     /// Stops listening at once. A ring keeps the socket open until it has cancelled its request.
     fn drop(&mut self) {
-        let _ = net::shutdown(&self.socket, Shutdown::Read);
-    }
-}
-
-impl AsFd for Stream {
-    fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.0 {
-            StreamKind::Glommio(stream) => stream.as_fd(),
-            StreamKind::EventLoop(registration) => registration.source.as_fd(),
+            ListenerKind::Glommio { socket, .. } => _ = net::shutdown(socket, Shutdown::Read),
+            ListenerKind::EventLoop(Registration { source, .. }) => _ = net::shutdown(source, Shutdown::Read),
+            ListenerKind::Simulated(_) => {}
         }
-    }
-}
-
-impl AsFd for Listener {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.socket.as_fd()
     }
 }
 
 impl fmt::Debug for Stream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Stream").field(&self.as_fd()).finish()
+        f.debug_tuple("Stream").field(&self.descriptor()).finish()
+    }
+}
+
+impl fmt::Debug for Unbound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Unbound").finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Listener").field(&self.socket).finish()
+        f.debug_tuple("Listener").field(&self.local_addr().ok()).finish()
     }
 }

@@ -14,7 +14,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 /// # Panics
 /// If this thread is not running an executor.
 pub async fn sleep(time: Duration) {
-    sleep_until(Instant::now() + time.min(SLEEP_MAX)).await;
+    sleep_until(crate::now() + time.min(SLEEP_MAX)).await;
 }
 
 /// Sleeps until `deadline`.

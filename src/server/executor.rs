@@ -24,32 +24,36 @@ use std::time::Duration;
 
 use config::{Config, LogStrategy};
 use runtime::Task;
-use storage::{DirLock, OsDisk, Wait};
+use storage::{Disk, Wait};
 use tree::code::Code;
+use tuning::{Plan, Role};
 
 use crate::backup_source::{BackupChannels, retention, serve_log_ranges};
 use crate::error::RunError;
+use crate::host::Host;
 use crate::link::LinkSettings;
 use crate::link::links::Links;
+use crate::log::LogTasks;
 use crate::log::member_store::MemberStore;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::log::recovery::{self, Recovery};
 use crate::log::scrub::Scrubber;
 use crate::log::server_log::ServerLog;
 use crate::log::wait::{RecentLoad, WaitRule};
-use crate::log::{LogTasks, ThisExecutor};
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::FromLog;
-use crate::member_list;
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
 use crate::security::certificates::Certificates;
+use crate::serve::four_letter::TRACE_MASK_DEFAULT;
 use crate::serve::four_letter::command::FourLetterCommand;
 use crate::serve::four_letter::status_report::StatusReport;
 use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::start::dump::DumpEntry;
+use crate::start::link_settings;
 use crate::task::notify::Notify;
 use crate::task::request_channel::RequestChannel;
+use crate::{member_list, monitor};
 use shared::Shared;
 use turn::Roles;
 use wiring::{HeartbeatEnds, LinkEnds, LogEnds, RecoveredData, Wired, Wiring};
@@ -85,16 +89,48 @@ pub struct ExecutorContext {
     pub has_peers: bool,
 }
 
+impl ExecutorContext {
+    /// Creates the context of a server without a greeting, reloads or TLS for clients.
+    ///
+    /// # Errors
+    /// The certificates for the other members cannot be read.
+    pub fn new(config: Config, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
+        let serve_cores = plan.holders(Role::Serve).count();
+        Ok(ExecutorContext {
+            link: config.membership.as_ref().map(link_settings).transpose()?,
+            has_peers: config.membership.is_some(),
+            config,
+            layout: plan.to_string(),
+            greeting: None,
+            stop,
+            shared: Arc::new(Shared::new(serve_cores, TRACE_MASK_DEFAULT)),
+            desk: RequestChannel::default(),
+            views: RequestChannel::default(),
+            copies: BackupChannels::default(),
+            reloads: Reloads::default(),
+            certificates: None,
+            serve_cores,
+        })
+    }
+}
+
 /// Runs this executor's roles until the server stops.
 ///
 /// # Errors
 /// A role failed to start, or the server had to stop.
-pub async fn run_executor(common: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
+pub async fn run_executor<H: Host>(common: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
     let relief = Rc::new(Notify::default());
     let Wired { serve, replica, log, link, heartbeat, loaded } = wiring.connect(&relief).await;
     let paths = DataPaths::new(&common.config);
-    let mut life =
-        ExecutorState { common, paths, log: None, roles: None, accepting: None, links: None, requests: Rc::default() };
+    let mut life = ExecutorState::<H> {
+        common,
+        paths,
+        log: None,
+        roles: None,
+        accepting: None,
+        links: None,
+        requests: Rc::default(),
+    };
     if let Some(ends) = log {
         life.start_log(ends, loaded.is_none()).await?;
     }
@@ -110,10 +146,10 @@ pub async fn run_executor(common: ExecutorContext, wiring: Wiring, dump: DumpEnt
 }
 
 /// The roles running on this executor.
-struct ExecutorState {
+struct ExecutorState<H: Host> {
     common: ExecutorContext,
     paths: DataPaths,
-    log: Option<LogRole>,
+    log: Option<LogRole<H::Disk>>,
     roles: Option<Rc<Roles>>,
     accepting: Option<Task<io::Result<()>>>,
     links: Option<Rc<Links>>,
@@ -122,26 +158,21 @@ struct ExecutorState {
 }
 
 /// The state of the log role, on the executor that runs it.
-struct LogRole {
-    log: Rc<ServerLog>,
-    store: Rc<MemberStore<OsDisk>>,
+struct LogRole<D: Disk> {
+    log: Rc<ServerLog<D>>,
+    store: Rc<MemberStore<D>>,
     /// Notified when the replica has sent `End`.
     ended: Rc<Notify>,
-    _locks: Vec<DirLock>,
 }
 
-impl ExecutorState {
+impl<H: Host> ExecutorState<H> {
     /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
-        let config = &self.common.config;
-        recovery::restored::activate(config)?;
-        // Check before locking, because locking creates files.
-        recovery::refuse_foreign_data(config, &self.paths)?;
-        let locks = recovery::lock(&self.paths, config)?;
+        let (config, disk) = (&self.common.config, H::disk());
         let strategy = recovery::strategy(config.local.storage.strategy);
         let Recovery { mut tree, epochs, keeper, cost } =
-            recovery::recover_or_heal(config, &self.paths, strategy).await?;
-        let epochs = founder::take_marker(config, &keeper, epochs).await?;
+            recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
+        let epochs = founder::take_marker(&disk, config, &keeper, epochs).await?;
         let mut committed = None;
         if config.membership.is_some() && config.ensemble.reconfig_enabled {
             committed = keeper.committed_members().await?;
@@ -151,12 +182,13 @@ impl ExecutorState {
         if keeper.is_damaged() {
             self.common.shared.set_damaged(true);
             // An edit is recorded at a later start, when it is known which lists the data has.
-            committed = member_list::unless_replaced(config, committed);
+            committed = member_list::unless_replaced(&disk, config, committed);
         } else {
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
-            let superseded = member_list::apply_edits(config, &self.paths, &mut tree, &mut committed)?;
+            let superseded = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
             self.common.shared.superseded_config.store(superseded, Ordering::Relaxed);
         }
+        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, keeper.paths().generation, keeper.is_damaged()));
         let record_len_max = keeper.log().log().options().record_len_max;
         let (tree, snapshot_dir) = (Arc::new(tree), keeper.paths().snapshots());
         for delivery in ends.deliveries {
@@ -170,19 +202,19 @@ impl ExecutorState {
         pipeline.spawn();
         runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
         let (positions, held_mib) = (self.common.copies.positions.clone(), config.local.storage.backup_log_max_mib);
-        runtime::spawn(retention::hold_log(Rc::clone(&log), positions, u64::from(held_mib) << 20)).detach();
-        Scrubber::start(config.local.storage.scrub, Rc::clone(&pipeline.keeper), Arc::clone(&self.common.shared));
+        runtime::spawn(retention::hold_log(disk.clone(), Rc::clone(&log), positions, u64::from(held_mib) << 20))
+            .detach();
+        Scrubber::start(disk, config.local.storage.scrub, Rc::clone(&pipeline.keeper), Arc::clone(&self.common.shared));
         let store = Rc::clone(&pipeline.keeper);
         runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
-        self.log = Some(LogRole { log, store, ended, _locks: locks });
+        self.log = Some(LogRole { log, store, ended });
         Ok(())
     }
 
-    fn pipeline(&self, keeper: MemberStore<OsDisk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks {
+    fn pipeline(&self, keeper: MemberStore<H::Disk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks<H::Disk> {
         LogTasks {
             log: Rc::clone(keeper.log()),
             keeper: Rc::new(keeper),
-            runtime: ThisExecutor,
             reported: Rc::default(),
             reports: Rc::new(reports),
             shared: Arc::clone(&self.common.shared),

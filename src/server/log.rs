@@ -27,7 +27,6 @@ use std::time::{Duration, Instant};
 
 use ids::Zxid;
 use output::cause::with_cause;
-use runtime::sleep;
 use storage::{AppendError, Disk, OsDisk, Wait};
 
 use crate::executor::shared::{LogRoom, Shared};
@@ -52,37 +51,12 @@ const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// this only affects entries that were already in flight.
 const NO_ROOM_PAUSE: Duration = Duration::from_millis(5);
 
-/// Spawns the log role's tasks and provides their timers.
-pub trait Runtime: Clone + 'static {
-    /// Spawns a detached task.
-    fn spawn(&self, task: impl Future<Output = ()> + 'static);
-
-    /// Sleeps for `time`.
-    fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
-}
-
-/// The [`Runtime`] backed by this thread's executor.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ThisExecutor;
-
-impl Runtime for ThisExecutor {
-    fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        runtime::spawn(task).detach();
-    }
-
-    async fn sleep(&self, time: Duration) {
-        sleep(time).await;
-    }
-}
-
 /// The state shared by the log role's tasks.
-pub struct LogTasks<D: Disk = OsDisk, R = ThisExecutor> {
+pub struct LogTasks<D: Disk = OsDisk> {
     /// The log.
     pub log: Rc<ServerLog<D>>,
     /// Executes the disk operations that only ensemble members need, on the log and the epochs.
     pub keeper: Rc<MemberStore<D>>,
-    /// The runtime that the tasks run on.
-    pub runtime: R,
     /// The sync progress that has already been reported to the replica.
     pub reported: Rc<Cell<Synced>>,
     /// The mailbox for reports to the replica.
@@ -99,12 +73,11 @@ pub struct LogTasks<D: Disk = OsDisk, R = ThisExecutor> {
     pub requests: Rc<Cell<u64>>,
 }
 
-impl<D: Disk, R: Clone> Clone for LogTasks<D, R> {
-    fn clone(&self) -> LogTasks<D, R> {
+impl<D: Disk> Clone for LogTasks<D> {
+    fn clone(&self) -> LogTasks<D> {
         LogTasks {
             log: Rc::clone(&self.log),
             keeper: Rc::clone(&self.keeper),
-            runtime: self.runtime.clone(),
             reported: Rc::clone(&self.reported),
             reports: Rc::clone(&self.reports),
             shared: Arc::clone(&self.shared),
@@ -116,18 +89,18 @@ impl<D: Disk, R: Clone> Clone for LogTasks<D, R> {
     }
 }
 
-impl<D: Disk + 'static, R: Runtime> LogTasks<D, R>
+impl<D: Disk> LogTasks<D>
 where
     D::Map: Send,
 {
     /// Starts the log's background tasks, which are needed on whichever executor it runs.
     pub fn spawn(&self) {
         self.publish_room();
-        self.runtime.spawn(self.clone().sync());
-        self.runtime.spawn(self.clone().mark_when_idle());
-        self.runtime.spawn(self.clone().prepare_segments());
+        runtime::spawn(self.clone().sync()).detach();
+        runtime::spawn(self.clone().mark_when_idle()).detach();
+        runtime::spawn(self.clone().prepare_segments()).detach();
         if self.log.log().check_free_space() {
-            self.runtime.spawn(self.clone().watch_disk());
+            runtime::spawn(self.clone().watch_disk()).detach();
         }
     }
 
@@ -146,7 +119,7 @@ where
             } else if was_short && !is_short {
                 tracing::info!("the log disk has free space again; writes are accepted");
             }
-            self.runtime.sleep(NO_SPACE_PAUSE).await;
+            runtime::sleep(NO_SPACE_PAUSE).await;
         }
     }
 
@@ -159,12 +132,12 @@ where
                 self.log.work.wait().await;
                 continue;
             }
-            let started = Instant::now();
+            let started = runtime::now();
             let wait = self.choose_wait(started);
             if let Err(error) = self.log.sync_by(wait).await {
                 return self.stop_on_error(&error);
             }
-            let took = started.elapsed();
+            let took = runtime::since(started);
             self.wait.borrow_mut().on_synced(took);
             self.publish_room();
             self.report_synced(took, wait);
@@ -196,7 +169,7 @@ where
     async fn mark_when_idle(self) {
         let mut before = self.log.taken();
         for round in 1_u64.. {
-            self.runtime.sleep(IDLE_BEFORE_MARK).await;
+            runtime::sleep(IDLE_BEFORE_MARK).await;
             let taken = self.log.taken();
             let is_idle = std::mem::replace(&mut before, taken) == taken;
             if is_idle && let Err(error) = self.log.mark().await {
@@ -246,7 +219,7 @@ where
                     ToLog::PurgeBefore(oldest) => {
                         self.log.request_purge(oldest);
                         let log = Rc::clone(&self.log);
-                        self.runtime.spawn(async move { log.purge().await });
+                        runtime::spawn(async move { log.purge().await }).detach();
                     }
                     ToLog::End => ended.notify(),
                     order => {
@@ -265,7 +238,7 @@ where
         while let Err(error) = self.log.append(zxid, entry) {
             assert!(error != AppendError::TooLong, "the replica has checked the length");
             self.shared.set_log_room(if self.log.room() == LogRoom::Out { LogRoom::Out } else { LogRoom::Soon });
-            self.runtime.sleep(NO_ROOM_PAUSE).await;
+            runtime::sleep(NO_ROOM_PAUSE).await;
         }
     }
 
@@ -294,7 +267,7 @@ where
             // Report unconditionally: a writer may have started to wait for this segment after the last check.
             self.report(FromLog::Room);
             if is_full {
-                self.runtime.sleep(NO_SPACE_PAUSE).await;
+                runtime::sleep(NO_SPACE_PAUSE).await;
             }
         }
     }
@@ -304,5 +277,8 @@ where
 mod tests;
 
 // Names from earlier releases.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ThisExecutor;
 #[doc(hidden)]
 pub use self::ThisExecutor as Glommio;

@@ -12,27 +12,30 @@
 //! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
 //! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::{ClientPort, Config, Membership};
 use ids::Zxid;
+use runtime::blocking::ThreadPool;
+use storage::Disk;
 use tree::tree::Tree;
 use zab::change::check_loadable;
 use zab::config::EnsembleConfig;
 
 use crate::error::RunError;
+use crate::host::Host;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::replica::member::config_in_tree;
 
 /// Records the configured list, and removes `committed` and the list in `tree` if an edit has replaced them. Returns
-/// the version of the newest removed list, or 0. This function blocks.
+/// the version of the newest removed list, or 0.
 ///
 /// # Errors
 /// An edit could not be recorded. It would then replace later lists too.
-pub fn apply_edits(
+pub async fn apply_edits(
+    disk: &impl Disk,
     config: &Config,
     paths: &DataPaths,
     tree: &mut Tree,
@@ -51,8 +54,8 @@ pub fn apply_edits(
     let differs = newer.clone().any(|list| !list.is_same_membership(&configured));
     let versions = newer.map(|list| list.version()).filter(|_| differs);
     let (stored, replaced) =
-        (versions.clone().max(), versions.filter(|version| replaces(membership, paths, *version)).max());
-    if let Err(error) = record(paths, configured.clone(), replaced.unwrap_or(0)) {
+        (versions.clone().max(), versions.filter(|version| replaces(disk, membership, paths, *version)).max());
+    if let Err(error) = record(disk, paths, configured.clone(), replaced.unwrap_or(0)).await {
         let problem =
             format!("cannot record the member list in {}: {error}", file(paths, configured.version()).display());
         if replaced.is_some() {
@@ -79,19 +82,24 @@ pub fn apply_edits(
 }
 
 /// Returns `list`, which is from the data, if it is newer than the configured one and no edit has replaced it.
-pub fn unless_replaced(config: &Config, list: Option<Arc<EnsembleConfig>>) -> Option<Arc<EnsembleConfig>> {
+pub fn unless_replaced(
+    disk: &impl Disk,
+    config: &Config,
+    list: Option<Arc<EnsembleConfig>>,
+) -> Option<Arc<EnsembleConfig>> {
     let membership = config.membership.as_ref().filter(|_| config.ensemble.reconfig_enabled)?;
     let paths = DataPaths::new(config);
-    list.filter(|list| list.version() > membership.version && !replaces(membership, &paths, list.version()))
+    list.filter(|list| list.version() > membership.version && !replaces(disk, membership, &paths, list.version()))
 }
 
 /// Returns the committed list with which a member starts, given the one in its data.
 pub fn in_effect(
+    disk: &impl Disk,
     config: &Config,
     membership: &Membership,
     committed: Option<Arc<EnsembleConfig>>,
 ) -> Arc<EnsembleConfig> {
-    unless_replaced(config, committed).unwrap_or_else(|| Arc::new(parse(membership)))
+    unless_replaced(disk, config, committed).unwrap_or_else(|| Arc::new(parse(membership)))
 }
 
 /// Returns the minimum number of voters. With standalone mode enabled, a single one would restart as a standalone server.
@@ -99,12 +107,12 @@ pub fn voters_min(membership: &Membership) -> usize {
     if membership.standalone_enabled { 2 } else { 1 }
 }
 
-/// Records `list`, and saves it in the configuration `file`. Returns the path of the list. This function blocks.
+/// Records `list`, and saves it in the configuration `file`. Returns the path of the list.
 ///
 /// # Errors
 /// A file cannot be written, or the member could not start with the list, which a ZooKeeper leader may have accepted.
 /// The configuration is then unchanged.
-pub fn save(
+pub async fn save<H: Host>(
     config: &Config,
     membership: &Membership,
     file: &Path,
@@ -113,34 +121,38 @@ pub fn save(
 ) -> io::Result<PathBuf> {
     check_loadable(&list, voters_min(membership)).map_err(io::Error::other)?;
     let text = list.to_text();
-    if let Err(error) = record(&DataPaths::new(config), list, 0) {
+    if let Err(error) = record(&H::disk(), &DataPaths::new(config), list, 0).await {
         tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
     }
     let client = match names_client {
         true => ClientPort::Listed,
         false => ClientPort::Unlisted(config.local.client_addresses.first().copied(), config.local.client_port),
     };
-    config::rewrite(file, &text, client)
+    let file = file.to_owned();
+    ThreadPool::serial("members")
+        .run(move || H::rewrite_config(&file, &text, client))
+        .await
+        .map_err(io::Error::other)?
 }
 
 /// Returns whether the configured list is an edit that replaces the list with version `stored` in the data.
-pub fn replaces(membership: &Membership, paths: &DataPaths, stored: u64) -> bool {
+pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, stored: u64) -> bool {
     let configured = parse(membership);
-    let record = Record::read(paths, configured.version()).ok().flatten();
+    let record = Record::parse(disk.read_text(&file(paths, configured.version()))).ok().flatten();
     record
         .filter(|record| record.list.version() == configured.version())
         .is_some_and(|record| !record.list.is_same_membership(&configured) || stored <= record.replaced)
 }
 
-/// Records `list`, which has replaced the list with version `replaced` in the data (0 if none). This function blocks.
+/// Records `list`, which has replaced the list with version `replaced` in the data (0 if none).
 ///
 /// # Errors
 /// The record could not be read or written. It is then unchanged.
-fn record(paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
+async fn record(disk: &impl Disk, paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
     let is_current = |old: &Record| old.list.version() == list.version() && old.list.is_same_membership(&list);
-    match Record::read(paths, list.version())? {
+    match Record::parse(disk.read_text_async(&file(paths, list.version())).await)? {
         Some(old) if is_current(&old) => Ok(()),
-        _ => Record { list, replaced }.write(paths),
+        _ => Record { list, replaced }.write(disk, paths).await,
     }
 }
 
@@ -161,13 +173,13 @@ struct Record {
 }
 
 impl Record {
-    /// Reads the record for lists like one of `version`. Returns `None` if the file is missing or damaged.
-    fn read(paths: &DataPaths, version: u64) -> io::Result<Option<Record>> {
+    /// Parses what was read from the file. Returns `None` if it is missing or damaged.
+    fn parse(read: io::Result<Vec<u8>>) -> io::Result<Option<Record>> {
         let parse = |bytes: &[u8]| {
             let (replaced, list) = str::from_utf8(bytes).ok()?.split_once('\n')?;
             Some(Record { list: EnsembleConfig::parse(list).ok()?, replaced: u64::from_str_radix(replaced, 16).ok()? })
         };
-        match fs::read(file(paths, version)) {
+        match read {
             Ok(bytes) => Ok(parse(&bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -175,19 +187,21 @@ impl Record {
     }
 
     /// Replaces the file, atomically and durably.
-    fn write(&self, paths: &DataPaths) -> io::Result<()> {
+    async fn write(&self, disk: &impl Disk, paths: &DataPaths) -> io::Result<()> {
         let new = paths.member_list().with_extension("tmp");
-        let mut out = File::create(&new)?;
-        writeln!(out, "{:x}\n{}", self.replaced, self.list.to_text())?;
-        out.sync_all()?;
-        fs::rename(&new, file(paths, self.list.version()))?;
-        File::open(&paths.base)?.sync_all()
+        disk.write_text(&new, &format!("{:x}\n{}\n", self.replaced, self.list.to_text())).await?;
+        disk.rename(&new, &file(paths, self.list.version())).await?;
+        disk.sync_dir(&paths.base).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use config::Define;
+    use runtime::Executor;
+    use storage::OsDisk;
 
     use super::*;
 
@@ -210,6 +224,10 @@ mod tests {
         (config, paths)
     }
 
+    fn apply(config: &Config, paths: &DataPaths, tree: &mut Tree, committed: &mut Option<Arc<EnsembleConfig>>) -> u64 {
+        Executor::new(None).unwrap().run(apply_edits(&OsDisk::new(), config, paths, tree, committed)).unwrap()
+    }
+
     /// Starts a member with `list` in the file of `version`, and [`THREE`] with version 9 in its data. Returns whether
     /// the configured list applies.
     fn is_used(dir: &tempfile::TempDir, list: &str, version: u64) -> bool {
@@ -217,7 +235,7 @@ mod tests {
         let mut tree = Tree::new(7, tree::tree::TreeOptions::default());
         tree.set_config(&format!("{THREE}\nversion=9"), Zxid::from_u64(9), 0);
         let mut committed = Some(Arc::new(EnsembleConfig::parse(THREE).unwrap().with_version(7)));
-        let is_used = apply_edits(&config, &paths, &mut tree, &mut committed).unwrap() == 9;
+        let is_used = apply(&config, &paths, &mut tree, &mut committed) == 9;
         assert_eq!(committed.is_none(), is_used, "an edit replaces both lists");
         is_used
     }
@@ -237,7 +255,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let (config, paths) = configure(&dir, THREE, 0);
             let mut committed = Some(Arc::new(EnsembleConfig::parse(TWO).unwrap().with_version(version)));
-            apply_edits(&config, &paths, &mut Tree::new(7, Default::default()), &mut committed).unwrap();
+            apply(&config, &paths, &mut Tree::new(7, Default::default()), &mut committed);
             assert_eq!(committed.is_some(), is_kept);
         }
     }

@@ -50,6 +50,7 @@ use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToReplica, ToServe};
 use crate::metrics::Metrics;
+use crate::monitor;
 use crate::serve::four_letter::command::FourLetterCommand;
 use crate::serve::four_letter::status::{ReplicaStatus, RoleStatus, StatusQueryId};
 use crate::task::clock::Now;
@@ -254,10 +255,16 @@ impl Replica {
         }
     }
 
+    /// Returns the replica's tree.
+    pub fn tree(&self) -> &Rc<RefCell<Tree>> {
+        &self.tree
+    }
+
     /// Handles a message from a frontend, or holds it until the log has room.
     ///
     /// Heartbeats, surveys and control requests need no ordering and are handled immediately, so they still work while writes wait.
     pub fn handle(&mut self, message: ToReplica, now: Now) {
+        monitor::notify(|monitor| monitor.on_request(&message));
         match message {
             ToReplica::Touch(session) if self.leads() || self.is_local(session) => self.touch(session, now),
             ToReplica::Touch(session) => self.note_touch(session),

@@ -42,7 +42,6 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use ids::{Millis, SessionId, Zxid};
 use net::buffer::{ReceiveBuffer, RequestCopier};
@@ -259,6 +258,11 @@ impl Frontend {
         }
     }
 
+    /// Returns the tree from which reads are answered.
+    pub fn tree(&self) -> &Rc<RefCell<Tree>> {
+        &self.tree
+    }
+
     /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
         let mut turn = self.leave_wait_queue(id);
@@ -268,7 +272,7 @@ impl Frontend {
             self.keep_received(id, inbox, turn);
         }
         self.request_copier.clear();
-        let took = now.instant.elapsed();
+        let took = runtime::since(now.instant);
         self.metrics.time(Latency::StageDecode, took);
         if let Some(reads @ 1..) = self.immediate_reads.take() {
             self.metrics.time_many(Latency::Read, took, reads);
@@ -393,7 +397,7 @@ impl Frontend {
         if self.dirty.is_empty() {
             return;
         }
-        let started = Instant::now();
+        let started = runtime::now();
         for _ in 0..FLUSH_TURN_MAX {
             let Some(id) = next(&mut self.dirty) else { break };
             self.flush(id);
@@ -401,7 +405,7 @@ impl Frontend {
         if !self.dirty.is_empty() {
             self.flush_work.notify();
         }
-        self.metrics.time(Latency::StageFlush, started.elapsed());
+        self.metrics.time(Latency::StageFlush, runtime::since(started));
     }
 
     /// Flushes the oldest connections until at most [`UNFLUSHED_MAX_BYTES`] of notifications wait. Otherwise a busy

@@ -141,15 +141,12 @@ impl Durable {
     /// Builds a disk from the durable state. If one rename of a file was lost and the next was kept, the file has two
     /// names.
     fn disk(&self, inner: &Inner) -> MemDisk {
-        let (mut names, mut files, mut numbers) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        for (path, file) in &self.names {
-            let number = *numbers.entry(file).or_insert_with(|| {
-                files.push(self.files.get(file).cloned().unwrap_or_default());
-                files.len() - 1
-            });
-            names.insert(path.clone(), number);
+        // A file keeps its id, as it would keep its inode number.
+        let mut files = vec![Vec::new(); inner.files.len()];
+        for &file in self.names.values() {
+            files[file] = self.files.get(&file).cloned().unwrap_or_default();
         }
-        MemDisk::from_durable(self.dirs.clone(), names, files, inner.forgetful)
+        MemDisk::from_durable(self.dirs.clone(), self.names.clone(), files, inner.forgetful)
     }
 }
 

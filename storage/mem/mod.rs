@@ -27,7 +27,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::disk::{BLOCK, Disk, DiskFile, Entry, FreeSpace, OpenMode, Strategy, Wait, block_down};
+use crate::disk::{
+    BLOCK, Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, Wait, block_down, write_padded,
+};
+use crate::scrub::ScrubTarget;
 
 pub use drive::{block_on, poll_once};
 use image::Durable;
@@ -452,6 +455,44 @@ impl Disk for MemDisk {
         let file = *inner.names.get(path).ok_or(io::ErrorKind::NotFound)?;
         let lost = inner.lost.iter().filter(|(other, _)| *other == file).map(|(_, offset)| *offset as usize);
         MemMap::new(&inner.files[file], &lost.collect::<Vec<usize>>())
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        let inner = self.inner.borrow();
+        match inner.names.get(path) {
+            Some(&file) => Ok(Metadata { is_dir: false, inode: file as u64, created: None }),
+            None if inner.dirs.contains(path) => Ok(Metadata { is_dir: true, inode: 0, created: None }),
+            None => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+
+    fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.metadata(dir)?;
+        let inner = self.inner.borrow();
+        let inside = inner.names.keys().chain(&inner.dirs).filter(|path| path.parent() == Some(dir));
+        Ok(inside.filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned())).collect())
+    }
+
+    /// Removes the zeros that fill the last block.
+    fn read_text(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let mut bytes = self.bytes(path).ok_or(io::ErrorKind::NotFound)?;
+        bytes.truncate(bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1));
+        Ok(bytes)
+    }
+
+    /// Overwrites the old text with zeros, because a file here cannot shrink.
+    async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
+        let old_len = self.bytes(path).map(|old| old.len());
+        let mode = if old_len.is_some() { OpenMode::Existing } else { OpenMode::Fresh };
+        let file = self.open(path, mode, Strategy::Buffered).await?;
+        let mut bytes = text.as_bytes().to_vec();
+        bytes.resize(bytes.len().max(old_len.unwrap_or(0)), 0);
+        write_padded(&file, &bytes, 0).await?;
+        file.sync().await
+    }
+
+    fn scrub_target(&self, path: &Path) -> ScrubTarget {
+        ScrubTarget::in_memory(path, self.bytes(path))
     }
 }
 

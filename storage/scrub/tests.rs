@@ -1,6 +1,7 @@
 //! Compares verification with recovery. The files are written on a disk in memory, and copied to real files.
 
 use std::fs;
+use std::path::Path;
 
 use futures_lite::future::block_on;
 use tempfile::TempDir;
@@ -19,6 +20,10 @@ fn copy(disk: &MemDisk, segment: &DurableSegment, dir: &TempDir, change: impl Fn
     DurableSegment { path, ..segment.clone() }
 }
 
+fn verify(segment: &DurableSegment, previous: Option<Cursor>) -> Result<Cursor, VerifyError> {
+    segment.verify(&ScrubTarget::on_disk(&segment.path), previous, &mut |_| ())
+}
+
 fn damage_offset<T: std::fmt::Debug>(result: Result<T, VerifyError>) -> u64 {
     match result {
         Err(VerifyError::Damaged { offset, .. }) => offset,
@@ -30,7 +35,9 @@ fn damage_offset<T: std::fmt::Debug>(result: Result<T, VerifyError>) -> u64 {
 fn verify_all(disk: &MemDisk, log: &Log<MemDisk>, dir: &TempDir) -> Vec<Cursor> {
     let mut ends = Vec::new();
     for segment in log.durable_segments() {
-        let end = copy(disk, &segment, dir, |_| ()).verify(ends.last().copied(), &mut |_| ());
+        let end = verify(&copy(disk, &segment, dir, |_| ()), ends.last().copied());
+        let in_memory = segment.verify(&disk.scrub_target(&segment.path), ends.last().copied(), &mut |_| ());
+        assert_eq!(in_memory.ok(), end.as_ref().ok().copied());
         ends.push(end.expect("the segment is intact"));
     }
     ends
@@ -49,12 +56,12 @@ fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_n
     for (segment, end) in log.durable_segments().iter().zip(&ends) {
         for at in (20..end.offset).step_by(BLOCK).chain([end.offset - 1]) {
             let changed = copy(&disk, segment, &dir, |bytes| bytes[at as usize] ^= 1);
-            let offset = damage_offset(changed.verify(None, &mut |_| ()));
+            let offset = damage_offset(verify(&changed, None));
             assert!((at.saturating_sub(1024)..=at).contains(&offset), "{offset} for {at}");
         }
         let shortened = copy(&disk, segment, &dir, |bytes| bytes.truncate(bytes.len() - 1));
-        damage_offset(shortened.verify(None, &mut |_| ()));
-        assert_eq!(damage_offset(copy(&disk, segment, &dir, |_| ()).verify(Some(*end), &mut |_| ())), 0);
+        damage_offset(verify(&shortened, None));
+        assert_eq!(damage_offset(verify(&copy(&disk, segment, &dir, |_| ()), Some(*end))), 0);
     }
 }
 
@@ -88,7 +95,7 @@ fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
     let (intact, path) = (disk.map(&disk.paths()[0]).unwrap().to_vec(), dir.path().join("snapshot"));
     let verify = |bytes: &[u8], seq| {
         fs::write(&path, bytes).unwrap();
-        verify_snapshot(&path, seq, &mut |len| assert!(len <= 64 << 10))
+        verify_snapshot(&ScrubTarget::on_disk(&path), seq, &mut |len| assert!(len <= 64 << 10))
     };
     verify(&intact, 7).unwrap();
     assert_eq!(damage_offset(verify(&intact, 8)), 16);

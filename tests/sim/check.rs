@@ -163,6 +163,11 @@ pub enum CheckEvent {
         /// Whether its disk was wiped as well.
         is_wiped: bool,
     },
+    /// A member has found at startup that its data is damaged.
+    FoundDamage {
+        /// The member.
+        member: NodeId,
+    },
     /// A member promised a leader to reject all older epochs (ACKEPOCH).
     Promised {
         /// The member.
@@ -278,6 +283,10 @@ impl Checks {
                 if is_wiped {
                     self.promises.wiped(member);
                 }
+                Ok(())
+            }
+            CheckEvent::FoundDamage { member } => {
+                self.promises.found_damage(member);
                 Ok(())
             }
             CheckEvent::Promised { member, epoch } => self.promises.promises(member, epoch, &self.history),

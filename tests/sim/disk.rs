@@ -7,8 +7,6 @@
 //!
 //! Invariant: a crash during an operation leaves its write unsynced, so the write is complete, lost or torn, depending
 //! on the seed. Operations still in the queue never reach the disk.
-//!
-//! Durable data is never corrupted. A test that needs that can use `MemDisk::corrupt`.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,8 +19,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use storage::MemDisk;
-use storage::disk::{Disk, DiskFile, Entry, OpenMode, Strategy, Wait};
+use storage::disk::{Disk, DiskFile, Entry, Metadata, OpenMode, Strategy, Wait};
 use storage::mem::MemFile;
+use storage::scrub::ScrubTarget;
 use support::random::Random;
 
 use crate::schedule::Micros;
@@ -250,6 +249,28 @@ impl Disk for SimDisk {
 
     fn map(&self, path: &Path) -> io::Result<Self::Map> {
         self.mem.map(path)
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        self.mem.metadata(path)
+    }
+
+    fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.mem.names(dir)
+    }
+
+    fn read_text(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.mem.read_text(path)
+    }
+
+    async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
+        let turn = self.turn().await;
+        turn.served(SYNC_US).await;
+        expect_ready(self.mem.write_text(path, text))
+    }
+
+    fn scrub_target(&self, path: &Path) -> ScrubTarget {
+        self.mem.scrub_target(path)
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! Membership changes are not faults. Clients request them like any other operation.
 
+pub mod damage;
 mod draw;
 mod elections;
 mod failovers;
@@ -19,20 +20,21 @@ use std::fmt;
 use crate::network::{NodeId, NodeSet, contains};
 use crate::schedule::{MILLI, Micros};
 
-pub use draw::PlanLimits;
+use damage::Damage;
+pub use draw::{PlanLimits, some_of};
 
 /// The mix of faults in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
     /// No faults.
     Calm,
-    /// Processes are killed and machines lose power.
+    /// Processes are stopped or killed, and machines lose power.
     Crashes,
     /// Network partitions of every shape.
     Partitions,
-    /// Disks are slow, full, failing or wiped.
+    /// Disks are slow, full, failing or wiped, and files are damaged.
     Disks,
-    /// Clocks drift and jump, processes pause.
+    /// Clocks drift and jump, and processes or single threads pause.
     Clocks,
     /// Frequent elections, with members crashing while they adopt a new epoch.
     Elections,
@@ -132,6 +134,30 @@ pub enum Fault {
         /// The node.
         node: NodeId,
     },
+    /// One thread of a server does not run, while its other threads do.
+    Stall {
+        /// The node.
+        node: NodeId,
+        /// A role of the thread, or `heartbeat`.
+        role: &'static str,
+    },
+    /// A server gets SIGTERM. A supervisor restarts it after it has exited.
+    Stop {
+        /// The node.
+        node: NodeId,
+    },
+    /// A server's name lookups fail.
+    NoDns {
+        /// The node.
+        node: NodeId,
+    },
+    /// A file with durable data is damaged.
+    Damage {
+        /// The node.
+        node: NodeId,
+        /// What happens to which file.
+        damage: Damage,
+    },
     /// All packets from one set of nodes to another are dropped.
     OneWay {
         /// The senders.
@@ -210,9 +236,15 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Returns whether the fault makes a disk fail or lose durable data.
+    pub fn harms_disk(&self) -> bool {
+        let fails = matches!(self, Self::FailingSync { .. } | Self::FailingWrite { .. } | Self::FullDisk { .. });
+        fails || matches!(self, Self::Damage { .. } | Self::Crash { how: Crash::Wiped, .. })
+    }
+
     /// Returns whether the fault is instantaneous, so that its end time is irrelevant.
     pub fn is_instant(&self) -> bool {
-        matches!(self, Self::Break { .. })
+        matches!(self, Self::Break { .. } | Self::Stop { .. } | Self::Damage { .. })
     }
 }
 
@@ -249,6 +281,10 @@ impl fmt::Display for Fault {
                 }
             }
             Self::Pause { node } => write!(f, "n{node}: paused"),
+            Self::Stall { node, role } => write!(f, "n{node}: the {role} thread is stalled"),
+            Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
+            Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
+            Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),
             Self::OneWay { from, to } => write!(f, "cut {} -> {}", Nodes(*from), Nodes(*to)),
             Self::Partition { one, other } => write!(f, "cut {} <-> {}", Nodes(*one), Nodes(*other)),
             Self::Loss { percent } => write!(f, "{percent} % of datagrams lost"),

@@ -21,7 +21,7 @@ use storage::MemDisk;
 use support::random::Random;
 
 use crate::disk::SimDisk;
-use crate::faults::{Crash, FaultPlan};
+use crate::faults::{Crash, Fault, FaultPlan};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
 use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Streams};
@@ -45,6 +45,10 @@ pub trait Node: Sized {
 
     /// Handles an event. A node may still receive events for a connection that it has just closed.
     fn on_event(&mut self, event: Event<Self::Datagram>, context: &mut Context<'_, Self>);
+
+    /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The process
+    /// may be paused, so it must act only on a later event. A new process is told of the faults that have begun.
+    fn on_fault(&mut self, _fault: &Fault, _begins: bool, _context: &mut Context<'_, Self>) {}
 }
 
 /// An event that is delivered to a node.
@@ -158,6 +162,8 @@ struct Machine<N: Node> {
     paused: u32,
     /// The number of active faults that keep the disk full.
     full: u32,
+    /// The active faults that the process models.
+    faults: Vec<Fault>,
     /// The events that arrived while the process was paused.
     held: VecDeque<Event<N::Datagram>>,
     disk: SimDisk,
@@ -217,6 +223,7 @@ impl<N: Node> World<N> {
                     down: 0,
                     paused: 0,
                     full: 0,
+                    faults: Vec::new(),
                     held: VecDeque::new(),
                     disk: SimDisk::new(MemDisk::new(), split()),
                     clock: Clock::new(0, random.bits() % (1000 * SECOND), drift_ppm),
@@ -392,6 +399,7 @@ impl<N: Node> World<N> {
         self.trace.mark(self.schedule.now(), &(node, process));
         self.trace.note(Detail::Notes, self.schedule.now(), Some(node), || format!("boots ({process})"));
         self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
+        self.machines[node].faults.clone().iter().for_each(|fault| self.tell_process(node, fault, true));
     }
 
     /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.
@@ -449,6 +457,7 @@ impl<N: Node> World<N> {
             Output::Listen { port } => {
                 self.streams.host_mut(node).ports.insert(port);
             }
+            Output::StopListening { port } => _ = self.streams.host_mut(node).ports.remove(&port),
             Output::Dial { conn, to, port, timeout } => {
                 let timeout = self.machines[node].clock.true_time(timeout);
                 let dialed = self.streams.dial(&mut self.network, node, to, port, timeout);

@@ -101,6 +101,27 @@ fn no_file_has_a_catch_all_name() {
 }
 
 #[test]
+fn simulated_code_reads_clocks_only_through_the_runtime() {
+    let direct = ["Instant::now", ".elapsed()", "SystemTime::now", "thread::sleep", "thread::spawn", "thread::Builder"];
+    let not_simulated =
+        ["src/server/admin", "src/server/process", "src/server/security", "src/server/log/recovery/read_ahead"];
+    let mut problems = Vec::new();
+    for (path, text) in rust() {
+        let is_simulated = path.starts_with("net/") || path.starts_with("src/server/");
+        if !is_simulated || path.contains("tests") || not_simulated.iter().any(|start| path.starts_with(start)) {
+            continue;
+        }
+        for (number, line) in without_tests(&text).enumerate() {
+            if let Some(call) = direct.iter().find(|call| code(line).contains(**call)) {
+                problems
+                    .push(format!("{path}:{}: the simulator cannot replace {call}; use the runtime crate", number + 1));
+            }
+        }
+    }
+    none(problems);
+}
+
+#[test]
 fn unsafe_stays_in_sys() {
     let mut problems = Vec::new();
     for (path, text) in rust() {

@@ -37,10 +37,11 @@ pub(super) struct MyId {
 }
 
 /// Reads `myid`. A missing file is not reported here, because only an ensemble needs it.
-pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path) -> MyId {
+/// `known` stands for the file's text, if it is given.
+pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path, known: Option<&str>) -> MyId {
     let path = data_dir.join("myid");
     let wrong = |found: &str| format!("found {found} in {}; allowed: a number up to 2^63-1", path.display());
-    let number = match user_file::read_text(&path) {
+    let number = match known.map_or_else(|| user_file::read_text(&path), |text| Ok(text.to_owned())) {
         Ok(text) => {
             let first_line = text.lines().next().unwrap_or_default().trim();
             let number = first_line.parse::<i64>().ok();

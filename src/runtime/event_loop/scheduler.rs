@@ -9,15 +9,14 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Wake, Waker};
-use std::{io, iter, mem};
+use std::{iter, mem};
 
 use async_task::{Runnable, Task};
 use futures_lite::future;
-use rustix::event::{EventfdFlags, eventfd};
 use slab::Slab;
 
 use super::EventLoop;
@@ -34,7 +33,7 @@ pub(crate) struct Scheduler {
 /// The part of the scheduler that other threads use. As a waker, it wakes the main future.
 struct Remote {
     inbox: Mutex<Inbox>,
-    eventfd: OwnedFd,
+    eventfd: Option<OwnedFd>,
 }
 
 struct Inbox {
@@ -50,17 +49,11 @@ struct AliveGuard {
 }
 
 impl Scheduler {
-    pub fn new() -> io::Result<Scheduler> {
-        let remote = Arc::new(Remote {
-            inbox: Mutex::new(Inbox { tasks: Vec::new(), is_main_woken: true, is_sleeping: false }),
-            eventfd: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
-        });
-        Ok(Scheduler { runnable: RefCell::default(), yielded: RefCell::default(), alive: RefCell::default(), remote })
-    }
-
-    /// Returns the descriptor that other threads write to in order to end the loop's sleep.
-    pub fn eventfd(&self) -> BorrowedFd<'_> {
-        self.remote.eventfd.as_fd()
+    /// Creates a scheduler. Other threads write to `eventfd` to end the loop's sleep; a loop that never sleeps needs none.
+    pub fn new(eventfd: Option<OwnedFd>) -> Scheduler {
+        let inbox = Mutex::new(Inbox { tasks: Vec::new(), is_main_woken: true, is_sleeping: false });
+        let remote = Arc::new(Remote { inbox, eventfd });
+        Scheduler { runnable: RefCell::default(), yielded: RefCell::default(), alive: RefCell::default(), remote }
     }
 
     /// Creates a task and polls it once.
@@ -109,9 +102,18 @@ impl Scheduler {
     /// Returns whether there is nothing to run. If so, the next wake-up from another thread writes to the eventfd.
     pub fn prepare_to_sleep(&self) -> bool {
         let mut inbox = self.remote.inbox();
-        let has_local_work = !self.runnable.borrow().is_empty() || !self.yielded.borrow().is_empty();
-        inbox.is_sleeping = !has_local_work && inbox.tasks.is_empty() && !inbox.is_main_woken;
+        inbox.is_sleeping = !self.has_work_with(&inbox);
         inbox.is_sleeping
+    }
+
+    /// Returns whether there is something to run.
+    pub fn has_work(&self) -> bool {
+        self.has_work_with(&self.remote.inbox())
+    }
+
+    fn has_work_with(&self, inbox: &Inbox) -> bool {
+        let has_local_work = !self.runnable.borrow().is_empty() || !self.yielded.borrow().is_empty();
+        has_local_work || !inbox.tasks.is_empty() || inbox.is_main_woken
     }
 
     /// Queues the tasks that other threads have woken, and then those that have yielded.
@@ -158,8 +160,8 @@ impl Remote {
         add(&mut inbox);
         let was_sleeping = mem::take(&mut inbox.is_sleeping);
         drop(inbox);
-        if was_sleeping {
-            rustix::io::write(&self.eventfd, &1_u64.to_ne_bytes()).expect("the counter cannot reach 2^64");
+        if let Some(eventfd) = self.eventfd.as_ref().filter(|_| was_sleeping) {
+            rustix::io::write(eventfd, &1_u64.to_ne_bytes()).expect("the counter cannot reach 2^64");
         }
     }
 }

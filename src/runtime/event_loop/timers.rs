@@ -7,14 +7,11 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
+use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
 
 /// A deadline, and a serial number that orders timers with the same deadline.
 type Key = (Instant, u64);
@@ -22,7 +19,7 @@ type Key = (Instant, u64);
 pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
     serial: Cell<u64>,
-    timerfd: OwnedFd,
+    timerfd: Option<OwnedFd>,
     /// The deadline that the timerfd was last set to.
     armed: Cell<Option<Instant>>,
 }
@@ -31,14 +28,14 @@ pub(crate) struct Timers {
 struct CancelOnDrop<'t>(&'t Timers, Key);
 
 impl Timers {
-    pub fn new() -> io::Result<Timers> {
-        let timerfd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-        Ok(Timers { waiting: RefCell::default(), serial: Cell::new(0), timerfd, armed: Cell::new(None) })
+    /// Creates the timers. `timerfd` ends the loop's sleep; a loop that never sleeps needs none.
+    pub fn new(timerfd: Option<OwnedFd>) -> Timers {
+        Timers { waiting: RefCell::default(), serial: Cell::new(0), timerfd, armed: Cell::new(None) }
     }
 
-    /// Returns the descriptor that becomes readable when the loop must stop sleeping.
-    pub fn timerfd(&self) -> BorrowedFd<'_> {
-        self.timerfd.as_fd()
+    /// Returns the earliest deadline.
+    pub fn earliest(&self) -> Option<Instant> {
+        self.waiting.borrow().first_key_value().map(|(&(deadline, _), _)| deadline)
     }
 
     /// Completes after `deadline`. It yields even if the deadline has passed, so that a loop of short sleeps cannot
@@ -68,7 +65,7 @@ impl Timers {
 
     /// Makes the timerfd expire no later than the earliest deadline.
     pub fn arm(&self) {
-        let Some(&(earliest, _)) = self.waiting.borrow().keys().next() else { return };
+        let (Some(earliest), Some(timerfd)) = (self.earliest(), &self.timerfd) else { return };
         if self.armed.get().is_some_and(|armed| armed <= earliest) {
             return;
         }
@@ -76,7 +73,7 @@ impl Timers {
         let left = earliest.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let it_value = Timespec::try_from(left).expect("the difference of two instants fits");
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
-        timerfd_settime(&self.timerfd, TimerfdTimerFlags::empty(), &once).expect("the arguments are valid");
+        timerfd_settime(timerfd, TimerfdTimerFlags::empty(), &once).expect("the arguments are valid");
         self.armed.set(Some(earliest));
     }
 

@@ -1,7 +1,7 @@
 //! Tests of sockets over loopback.
 
 use std::future::poll_fn;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
@@ -103,7 +103,9 @@ fn connect_succeeds_or_reports_why_not() {
     on_each_driver(async || {
         let (listener, address) = listen();
         let stream = Stream::connect(address, HANG).await.unwrap();
-        TcpStream::from(listener.accept().await.unwrap()).write_all(b"hello").unwrap();
+        let accepted = Stream::new(listener.accept().await.unwrap()).unwrap();
+        assert_eq!(accepted.try_write(&[IoSlice::new(b"hello")]).unwrap(), 5);
+        drop(accepted);
         assert_eq!(read_to_end(&stream, 8).await, b"hello");
         // The accepted connection keeps the port in use, so no other test can start listening there.
         drop(listener);

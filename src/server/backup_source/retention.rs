@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use ids::Zxid;
 use runtime::sleep;
-use storage::{Disk as _, OsDisk};
+use storage::Disk;
 
 use crate::executor::shared::LogRoom;
 use crate::log::server_log::{BackupHolds, ServerLog};
@@ -55,8 +55,13 @@ impl Requests {
 }
 
 /// Applies the positions of backups to the log. Runs on the log's executor until it stops.
-pub async fn hold_log(log: Rc<ServerLog>, desk: RequestChannel<BackupPosition, ()>, bytes_max: u64) {
-    let (mut requests, disk) = (Requests::default(), OsDisk::new());
+pub async fn hold_log<D: Disk>(
+    disk: D,
+    log: Rc<ServerLog<D>>,
+    desk: RequestChannel<BackupPosition, ()>,
+    bytes_max: u64,
+) {
+    let mut requests = Requests::default();
     loop {
         let check = async {
             match requests.0.is_empty() {

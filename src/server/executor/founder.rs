@@ -3,12 +3,12 @@
 //!
 //! Invariant: the permission is saved before the file is removed, so a crash in between only repeats the step.
 
+use std::io;
 use std::path::PathBuf;
-use std::{fs, io};
 
 use config::Config;
 use output::cause::with_cause;
-use storage::OsDisk;
+use storage::Disk;
 use zab::origin::DataOrigin;
 use zab::outbox::Epochs;
 
@@ -23,11 +23,16 @@ const MARKER: &str = "initialize";
 ///
 /// # Errors
 /// The epochs cannot be saved.
-pub async fn take_marker(config: &Config, keeper: &MemberStore<OsDisk>, epochs: Epochs) -> Result<Epochs, RunError> {
+pub async fn take_marker<D: Disk>(
+    disk: &D,
+    config: &Config,
+    keeper: &MemberStore<D>,
+    epochs: Epochs,
+) -> Result<Epochs, RunError> {
     let mut markers: Vec<PathBuf> =
         [&config.local.data_log_dir, &config.local.data_dir].map(|dir| dir.join(MARKER)).into();
     markers.dedup();
-    markers.retain(|marker| marker.exists());
+    markers.retain(|marker| disk.exists(marker));
     if markers.is_empty() {
         return Ok(epochs);
     }
@@ -38,7 +43,7 @@ pub async fn take_marker(config: &Config, keeper: &MemberStore<OsDisk>, epochs: 
         tracing::info!("found the initialize file: this member votes although it has no data");
     }
     for marker in markers {
-        match fs::remove_file(&marker) {
+        match disk.remove(&marker).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path = %marker.display(), "cannot remove the initialize file, so it will apply to the next start too: {error}");
             }

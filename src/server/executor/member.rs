@@ -10,6 +10,7 @@ use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 use zab::settings::ZabLimits;
 
+use crate::host::FixedLimits;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::member_list;
@@ -24,6 +25,7 @@ const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 pub fn parts(
     config: &Config,
     membership: &Membership,
+    limits: FixedLimits,
     epochs: Epochs,
     committed: Option<Arc<EnsembleConfig>>,
     link: Outlet<ToLink>,
@@ -42,7 +44,7 @@ pub fn parts(
             takes_newer_config: is_dynamic,
             resend_min_ms: i64::from(membership.election.notification_min_ms),
             resend_max_ms: i64::from(membership.election.notification_max_ms),
-            ..ElectionSettings::default()
+            settle_ms: limits.election_settle_ms,
         },
         limits: ZabLimits {
             tick_ms: i64::from(membership.tick_time_ms),
@@ -58,7 +60,7 @@ pub fn parts(
             observer_reconnect_ms: i64::from(membership.observer_reconnect_ms),
             snap_syncs_max: membership.snap_syncs_max as usize,
             diff_syncs_max: membership.diff_syncs_max as usize,
-            ..ZabLimits::default()
+            kept_bytes: limits.history_bytes,
         },
         epochs,
         packet_limits: proto::quorum::Limits { data_len_max: membership.packet_data_max_bytes },

@@ -22,6 +22,7 @@ use crate::backup_source::barrier;
 use crate::error::RunError;
 use crate::executor::turn::Roles;
 use crate::executor::wiring::{RecoveredData, ReplicaEnds, ServeEnds};
+use crate::host::Host;
 use crate::link::messages::ToLink;
 use crate::log::recovery::generation::RecoveryStats;
 use crate::mailbox::{Inlet, Outlet};
@@ -43,7 +44,7 @@ use crate::task::notify::Notify;
 /// The id that a standalone server puts into its sessions' top byte, as ZooKeeper's does.
 const STANDALONE_SID: u8 = 1;
 
-impl ExecutorState {
+impl<H: Host> ExecutorState<H> {
     /// Starts the replica, a frontend, or both.
     pub(super) async fn start_roles(
         &mut self,
@@ -57,11 +58,16 @@ impl ExecutorState {
         let now = Now::read();
         let ExecutorContext { config, layout, shared, serve_cores, .. } = self.common.clone();
         let settings = ServeSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
-        let settings = Rc::new(settings);
+        let result_buffer_bytes = settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max);
+        let settings = Rc::new(ServeSettings { result_buffer_bytes, ..settings });
         let replica = replica.map(|ends| {
             let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.common.has_peers));
-            let log =
-                LogPort::new(ends.to_log, log.map(|life| Rc::clone(&life.log)), Arc::clone(&shared), record_len_max);
+            let log = LogPort::new(
+                ends.to_log,
+                log.map(|role| Rc::clone(&role.log) as _),
+                Arc::clone(&shared),
+                record_len_max,
+            );
             let parts = ReplicaParts {
                 tree: Rc::clone(&tree),
                 applies: serve.is_none(),
@@ -95,7 +101,7 @@ impl ExecutorState {
         self.roles = Some(Rc::clone(&roles));
         if orders {
             let (desk, reloads) = (self.common.copies.snapshots.clone(), self.common.reloads.clone());
-            Housekeeping::start(&roles, settings, cost.records, desk, reloads, self.common.stop.clone());
+            Housekeeping::<H>::start(&roles, settings, cost.records, desk, reloads, self.common.stop.clone());
             runtime::spawn(barrier::serve(Rc::clone(&roles), self.common.copies.barriers.clone())).detach();
         }
         if let Some((number, hand_over, take_over)) = sockets {
@@ -123,7 +129,7 @@ impl ExecutorState {
     ) -> Option<MemberParts> {
         let config = &self.common.config;
         let membership = config.membership.as_ref()?;
-        Some(member::parts(config, membership, epochs, committed, links, self.common.stop.clone()))
+        Some(member::parts(config, membership, H::limits(), epochs, committed, links, self.common.stop.clone()))
     }
 
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.
@@ -143,7 +149,7 @@ impl ExecutorState {
         runtime::spawn(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
         runtime::spawn(tasks::apply_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
         runtime::spawn(shed::serve_orders(Rc::clone(roles))).detach();
-        runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles))).detach();
+        runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles), H::cpus())).detach();
         let tls = self.common.config.local.tls.clone().zip(self.common.certificates.clone());
         let greeter = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
         let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.common.shared), number, pool, greeter);

@@ -4,13 +4,14 @@
 //! `End`.
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use runtime::{sleep, timeout};
 
 use super::{ExecutorState, LogRole};
 use crate::error::RunError;
 use crate::executor::turn::Roles;
+use crate::host::Host;
 use crate::link::links::{FINISH_MAX, Links};
 use crate::process::signals::StopReason;
 use crate::replica::Replica;
@@ -26,7 +27,7 @@ const LAST_REPLIES_GRACE: Duration = Duration::from_millis(10);
 /// The polling interval while the server waits for shutdown to progress.
 pub(super) const DRAIN_PAUSE: Duration = Duration::from_millis(1);
 
-impl ExecutorState {
+impl<H: Host> ExecutorState<H> {
     /// Shuts down the roles. No new requests are accepted, and those in flight become durable and are answered.
     pub(super) async fn end(mut self, reason: StopReason) -> Result<(), RunError> {
         drop(self.accepting.take());
@@ -60,17 +61,17 @@ impl ExecutorState {
     async fn end_replica(&self, roles: &Roles, signal: &str, drain_max: Duration) -> Result<(), RunError> {
         let in_flight = roles.replica().outstanding();
         tracing::info!(signal, in_flight, "stopping: no longer accepting requests");
-        let deadline = Instant::now() + drain_max;
+        let deadline = runtime::now() + drain_max;
         let now = Now::read();
         roles.with_replica(now, |replica| replica.leave(now));
-        while roles.replica().is_handing_over() && Instant::now() < deadline {
+        while roles.replica().is_handing_over() && runtime::now() < deadline {
             self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         let now = Now::read();
         roles.with_replica(now, |replica| replica.stop_accepting(now));
         let is_busy = |replica: &Replica| replica.can_resume_held() || replica.awaits_commits();
-        while is_busy(&roles.replica()) && Instant::now() < deadline {
+        while is_busy(&roles.replica()) && runtime::now() < deadline {
             self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
@@ -79,17 +80,17 @@ impl ExecutorState {
             replica.resign(now);
             replica.end(now);
         });
-        while !roles.replica().is_drained() && Instant::now() < deadline + END_MARGIN {
+        while !roles.replica().is_drained() && runtime::now() < deadline + END_MARGIN {
             sleep(DRAIN_PAUSE).await;
         }
         Ok(())
     }
 
-    async fn end_log(&self, log: &LogRole, drain_max: Duration) -> Result<(), RunError> {
+    async fn end_log(&self, log: &LogRole<H::Disk>, drain_max: Duration) -> Result<(), RunError> {
         self.wait_for_replica_end(&log.ended, drain_max).await?;
         // With `forceSync=no`, replies do not wait for the disk, but shutdown does.
-        let deadline = Instant::now() + drain_max;
-        while log.log.log().pending() > 0 && Instant::now() < deadline {
+        let deadline = runtime::now() + drain_max;
+        while log.log.log().pending() > 0 && runtime::now() < deadline {
             self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
@@ -107,8 +108,8 @@ impl ExecutorState {
     /// Waits until the replica has sent `End` and all connections are closed.
     async fn end_link(&self, links: &Links, drain_max: Duration) -> Result<(), RunError> {
         self.wait_for_replica_end(&links.ended, drain_max).await?;
-        let deadline = Instant::now() + FINISH_MAX;
-        while !links.has_no_connections() && Instant::now() < deadline {
+        let deadline = runtime::now() + FINISH_MAX;
+        while !links.has_no_connections() && runtime::now() < deadline {
             sleep(DRAIN_PAUSE).await;
         }
         Ok(())

@@ -3,10 +3,11 @@
 use std::rc::Rc;
 
 use super::ExecutorState;
+use crate::host::Host;
 use crate::start::dump::DumpEntry;
 use crate::task::clock::Now;
 
-impl ExecutorState {
+impl<H: Host> ExecutorState<H> {
     /// Spawns the task that answers thread dump requests for this executor's roles.
     pub(super) fn serve_thread_dumps(&self, place: DumpEntry) {
         let roles = self.roles.clone();

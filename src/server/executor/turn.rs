@@ -16,7 +16,7 @@ mod timing;
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_lite::future;
 use runtime::sleep;
@@ -27,6 +27,7 @@ use crate::link::messages::FromLink;
 use crate::mailbox::Inlet;
 use crate::mailbox::messages::{FromLog, ToReplica, ToServe};
 use crate::metrics::{Counter, Latency, Summary};
+use crate::monitor;
 use crate::replica::Replica;
 use crate::serve::Frontend;
 use crate::task::clock::Now;
@@ -159,6 +160,7 @@ impl Roles {
         let result = act();
         self.deliver_messages(now);
         self.measure_turn(cause, now, work);
+        monitor::notify(|monitor| monitor.on_turn(self, work.units()));
         result
     }
 
@@ -324,7 +326,7 @@ impl Roles {
 
 fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, now: Now) {
     let (mut count, mut writes, mut waited) = (0, 0, Duration::ZERO);
-    let began = Instant::now();
+    let began = runtime::now();
     for message in messages {
         if let ToReplica::Write(write) = &message {
             if writes == 0 {
@@ -336,7 +338,7 @@ fn handle_all(replica: &mut Replica, messages: impl Iterator<Item = ToReplica>, 
         replica.handle(message, now);
     }
     if writes > 0 {
-        replica.metrics.time_many(Latency::StagePrepare, began.elapsed() / count, writes);
+        replica.metrics.time_many(Latency::StagePrepare, runtime::since(began) / count, writes);
         replica.metrics.time(Latency::PrepWait, waited);
         replica.metrics.record(Summary::PrepQueue, writes - 1);
     }

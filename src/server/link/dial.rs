@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_lite::future;
 use net::buffer::Pool;
@@ -37,7 +37,7 @@ pub(super) async fn dial(
     options: ConnectionOptions,
     pool: &Rc<Pool>,
 ) -> Result<Connection, Box<str>> {
-    let deadline = Instant::now() + call.timeout;
+    let deadline = runtime::now() + call.timeout;
     let too_late = async {
         sleep(call.timeout).await;
         Err("cannot resolve the host name: timed out".into())
@@ -45,7 +45,7 @@ pub(super) async fn dial(
     let addresses = future::or(names.resolve(&call.host, call.port), too_late).await?;
     let mut last = reason::TIMED_OUT.into();
     for (tried, address) in addresses.iter().enumerate() {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let left = deadline.saturating_duration_since(runtime::now());
         let share = left / u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
         if share.is_zero() {
             return Err(reason::TIMED_OUT.into());

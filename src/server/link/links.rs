@@ -16,7 +16,7 @@
 //! bytes, and decides when to reconnect.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -69,7 +69,7 @@ pub struct Links {
     pub(super) names: Resolver,
     pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
-    sockets: RefCell<HashMap<SocketId, SocketState>>,
+    sockets: RefCell<BTreeMap<SocketId, SocketState>>,
     /// Sockets that had bytes appended since the last flush.
     unsent: RefCell<Vec<Rc<Socket>>>,
     /// Notified when a replica on this executor has queued bytes.
@@ -130,6 +130,7 @@ impl Links {
         let LinkEnds { from_replica, to_replica, relief } = ends;
         Links {
             ports: RefCell::new(Port::all(&settings)),
+            names: Resolver::new(settings.names.clone()),
             settings,
             from_replica,
             to_replica,
@@ -140,7 +141,6 @@ impl Links {
             relief,
             relay_relief: Notify::default(),
             stop,
-            names: Resolver::default(),
             pool: Pool::new(),
             blocks: Blocks::new(),
             sockets: RefCell::default(),

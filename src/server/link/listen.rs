@@ -104,9 +104,9 @@ async fn listen_with_retries(
         let since = *failing_since.get_or_insert_with(|| {
             tracing::warn!("cannot listen on {at} for {}: {error}; trying again", name(member_port));
             pause = PAUSE_FIRST;
-            Instant::now()
+            runtime::now()
         });
-        if patience.is_some_and(|patience| since.elapsed() >= patience) {
+        if patience.is_some_and(|patience| runtime::since(since) >= patience) {
             return error;
         }
         sleep(pause).await;

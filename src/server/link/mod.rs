@@ -35,6 +35,7 @@ mod tls;
 
 use std::fmt;
 
+pub use names::KnownNames;
 pub(crate) use reason::is_unreachable;
 pub use tls::LinkTls;
 
@@ -62,6 +63,8 @@ pub struct LinkSettings {
     pub login: Option<MemberLogin>,
     /// The maximum number of incoming connections. Always [`ACCEPTED_MAX`], except in tests.
     pub accepted_max: usize,
+    /// The last answers of the resolver, which the link shares with the heartbeat thread.
+    pub names: KnownNames,
 }
 
 /// An address on which this member listens.

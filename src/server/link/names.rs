@@ -9,12 +9,12 @@
 //! IPv4 addresses come before IPv6, as in Java, so that a member listens where Java members expect it.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
-use runtime::blocking::ThreadPool;
+use runtime::blocking::{self, ThreadPool};
 use runtime::timeout;
 
 use super::reason;
@@ -34,25 +34,36 @@ const CHECK_PATIENCE: Duration = Duration::from_secs(2);
 /// members' hosts are forgotten.
 const REMEMBERED_MAX: usize = 1024;
 
-/// The addresses of each host. Like the system's resolver, they are shared by the whole process.
-static ADDRESSES: Lookups<Vec<SocketAddr>> = Lookups::new(look_up_addresses);
-/// The reverse DNS name of each address.
-static NAMES: Lookups<String> = Lookups::new(look_up_name);
-
 /// The result of a lookup, or the reason why it failed.
 type Answer<T> = Result<T, Box<str>>;
 
-/// The resolver of one executor.
-#[derive(Debug)]
-pub(super) struct Resolver(ThreadPool);
+/// The answers that a server remembers. Clones share them.
+#[derive(Clone, Debug)]
+pub struct KnownNames {
+    /// The addresses of each host.
+    addresses: Arc<Lookups<Vec<SocketAddr>>>,
+    /// The reverse DNS name of each address.
+    names: Arc<Lookups<String>>,
+}
 
-impl Default for Resolver {
-    fn default() -> Resolver {
-        Resolver(ThreadPool::parallel("names", BLOCKING_CALLS_MAX))
+impl Default for KnownNames {
+    fn default() -> KnownNames {
+        KnownNames { addresses: Lookups::new(look_up_addresses), names: Lookups::new(look_up_name) }
     }
 }
 
+/// The resolver of one executor.
+#[derive(Debug)]
+pub(super) struct Resolver {
+    pool: ThreadPool,
+    known: KnownNames,
+}
+
 impl Resolver {
+    pub(super) fn new(known: KnownNames) -> Resolver {
+        Resolver { pool: ThreadPool::parallel("names", BLOCKING_CALLS_MAX), known }
+    }
+
     /// Returns at least one address for `host`. It may also be an IP address, with or without brackets.
     ///
     /// # Errors
@@ -63,7 +74,7 @@ impl Resolver {
     pub(super) async fn resolve(&self, host: &str, port: u16) -> Answer<Vec<SocketAddr>> {
         let mut addresses = match literal(host) {
             Some(address) => vec![SocketAddr::new(address, port)],
-            None => ADDRESSES.get(&self.0, host, Purpose::Connect).await?,
+            None => self.known.addresses.get(&self.pool, host, Purpose::Connect).await?,
         };
         addresses.iter_mut().for_each(|address| address.set_port(port));
         Ok(addresses)
@@ -72,9 +83,9 @@ impl Resolver {
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
     pub(super) fn refresh(&self, host: &str) -> bool {
         let is_name = literal(host).is_none();
-        if is_name && ADDRESSES.remembered(host).running_since.is_none() {
-            ADDRESSES.update(host, |known| known.is_member = true);
-            drop(ADDRESSES.start(&self.0, host));
+        if is_name && self.known.addresses.remembered(host).running_since.is_none() {
+            self.known.addresses.update(host, |known| known.is_member = true);
+            drop(self.known.addresses.start(&self.pool, host));
         }
         is_name
     }
@@ -83,7 +94,7 @@ impl Resolver {
     ///
     /// The owner of an address controls its reverse record, so the record alone proves nothing.
     pub(super) async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
-        let name = NAMES.get(&self.0, &address.to_string(), Purpose::Check).await.ok()?;
+        let name = self.known.names.get(&self.pool, &address.to_string(), Purpose::Check).await.ok()?;
         // The resolver parses a name that looks like an address, instead of confirming it.
         (literal(&name).is_none() && self.has_address(&name, address).await).then_some(name)
     }
@@ -93,7 +104,7 @@ impl Resolver {
         if let Some(literal) = literal(host) {
             return literal == address;
         }
-        let found = ADDRESSES.get(&self.0, host, Purpose::Check).await;
+        let found = self.known.addresses.get(&self.pool, host, Purpose::Check).await;
         found.is_ok_and(|found| found.iter().any(|found| found.ip() == address))
     }
 }
@@ -108,12 +119,13 @@ enum Purpose {
 }
 
 /// One kind of lookup, and what is known about each name.
+#[derive(Debug)]
 struct Lookups<T> {
     look_up: fn(&str) -> Answer<T>,
     by_name: Mutex<BTreeMap<Box<str>, Remembered<T>>>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct Remembered<T> {
     /// The last successful answer.
     answer: Option<T>,
@@ -127,17 +139,17 @@ struct Remembered<T> {
     is_member: bool,
 }
 
-impl<T: Clone + Default + Send> Lookups<T> {
-    const fn new(look_up: fn(&str) -> Answer<T>) -> Lookups<T> {
-        Lookups { look_up, by_name: Mutex::new(BTreeMap::new()) }
+impl<T: Clone + Default + Send + 'static> Lookups<T> {
+    fn new(look_up: fn(&str) -> Answer<T>) -> Arc<Lookups<T>> {
+        Arc::new(Lookups { look_up, by_name: Mutex::default() })
     }
 
     /// Looks `name` up, and falls back to its last known answer.
-    async fn get(&'static self, pool: &ThreadPool, name: &str, purpose: Purpose) -> Answer<T> {
+    async fn get(self: &Arc<Self>, pool: &ThreadPool, name: &str, purpose: Purpose) -> Answer<T> {
         let usable = |known: Remembered<T>| known.answer.filter(|_| purpose == Purpose::Connect || !known.is_withdrawn);
         let known = self.remembered(name);
-        let waited = known.running_since.map_or(Duration::ZERO, |since| since.elapsed());
-        let is_old = known.asked_at.is_none_or(|at| at.elapsed() > CHECK_AGE_MAX);
+        let waited = known.running_since.map_or(Duration::ZERO, runtime::since);
+        let is_old = known.asked_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
         let patience = if purpose == Purpose::Check && is_old { CHECK_PATIENCE } else { PATIENCE };
         if usable(known).is_none() {
             return self.start(pool, name).await;
@@ -150,15 +162,16 @@ impl<T: Clone + Default + Send> Lookups<T> {
     }
 
     /// Starts a lookup. It runs even if the returned future is dropped.
-    fn start(&'static self, pool: &ThreadPool, name: &str) -> impl Future<Output = Answer<T>> + use<T> {
+    fn start(self: &Arc<Self>, pool: &ThreadPool, name: &str) -> impl Future<Output = Answer<T>> + use<T> {
         let ((sender, answer), owned) = (oneshot::channel(), name.to_owned());
-        let now = Instant::now();
+        let now = runtime::now();
         self.update(name, |known| {
             (known.running_since, known.asked_at) = (known.running_since.or(Some(now)), Some(now))
         });
+        let this = Arc::clone(self);
         let started = pool.spawn(move || {
-            let answer = (self.look_up)(&owned);
-            self.update(&owned, |known| known.record(&answer));
+            let answer = (this.look_up)(&owned);
+            this.update(&owned, |known| known.record(&answer));
             drop(sender.send(answer));
         });
         if started.is_err() {
@@ -207,8 +220,7 @@ fn unbracketed(host: &str) -> &str {
 }
 
 fn look_up_addresses(host: &str) -> Answer<Vec<SocketAddr>> {
-    let found = (unbracketed(host), 0).to_socket_addrs().map_err(|error| reason::of_lookup(&error))?;
-    let mut addresses: Vec<SocketAddr> = found.collect();
+    let mut addresses = blocking::resolve(unbracketed(host)).map_err(|error| reason::of_lookup(&error))?;
     addresses.sort_by_key(SocketAddr::is_ipv6);
     if addresses.is_empty() { Err("no such host name: it has no address".into()) } else { Ok(addresses) }
 }
@@ -224,7 +236,7 @@ mod tests {
     use runtime::Executor;
 
     fn resolved(host: &str) -> Result<Vec<SocketAddr>, Box<str>> {
-        Executor::new(None).unwrap().run(async { Resolver::default().resolve(host, 7).await })
+        Executor::new(None).unwrap().run(async { Resolver::new(KnownNames::default()).resolve(host, 7).await })
     }
 
     #[test]
@@ -243,12 +255,12 @@ mod tests {
     #[test]
     fn a_withdrawn_answer_is_dialled_but_not_trusted() {
         static NEXT: Mutex<Option<Answer<u8>>> = Mutex::new(None);
-        static LOOKUPS: Lookups<u8> = Lookups::new(|_| NEXT.lock().unwrap().clone().unwrap());
+        let lookups = Lookups::new(|_| NEXT.lock().unwrap().clone().unwrap());
         let (pool, executor) = (ThreadPool::serial("test"), Executor::new(None).unwrap());
         let after = async |answer: Answer<u8>| {
             *NEXT.lock().unwrap() = Some(answer);
-            drop(LOOKUPS.start(&pool, "a").await);
-            (LOOKUPS.get(&pool, "a", Purpose::Connect).await.ok(), LOOKUPS.get(&pool, "a", Purpose::Check).await.ok())
+            drop(lookups.start(&pool, "a").await);
+            (lookups.get(&pool, "a", Purpose::Connect).await.ok(), lookups.get(&pool, "a", Purpose::Check).await.ok())
         };
         executor.run(async {
             let is_down = || Err("cannot resolve the host name".into());

@@ -20,6 +20,7 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::links::{FINISH_MAX, Links};
 use super::messages::{FromLink, MemberPort, SocketId, ToLink, UNREAD_MAX_BYTES};
+use super::names::KnownNames;
 use super::{Endpoint, LinkSettings};
 use crate::executor::wiring::LinkEnds;
 use crate::mailbox::{Inlet, MailboxEnds, near};
@@ -53,6 +54,7 @@ fn loopback() -> LinkSettings {
         keepalive: true,
         login: None,
         accepted_max: 100,
+        names: KnownNames::default(),
     }
 }
 

@@ -6,16 +6,15 @@
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use storage::{Disk, Wait};
 use zab::config::EnsembleConfig;
 
 use super::member_store::MemberStoreError;
-use super::{LogTasks, NO_SPACE_PAUSE, Runtime};
+use super::{LogTasks, NO_SPACE_PAUSE};
 use crate::mailbox::messages::{FromLog, ToLog};
 
-impl<D: Disk + 'static, R: Runtime> LogTasks<D, R>
+impl<D: Disk> LogTasks<D>
 where
     D::Map: Send,
 {
@@ -31,7 +30,7 @@ where
                 let snapshot_dir = keeper.save(epochs, adopt).await?;
                 if snapshot_dir.is_some() {
                     let keeper = Rc::clone(keeper);
-                    self.runtime.spawn(async move { keeper.remove_stale().await });
+                    runtime::spawn(async move { keeper.remove_stale().await }).detach();
                 }
                 self.report(FromLog::Saved { snapshot_dir });
             }
@@ -90,21 +89,21 @@ where
             if !is_required {
                 break;
             }
-            self.runtime.sleep(NO_SPACE_PAUSE).await;
+            runtime::sleep(NO_SPACE_PAUSE).await;
         }
         Ok(())
     }
 
     /// Syncs and reports all appended entries, so that no later report refers to a log that has been replaced.
     async fn sync_and_report(&self) -> Result<(), MemberStoreError> {
-        let started = Instant::now();
+        let started = runtime::now();
         self.log.sync().await?;
-        self.report_synced(started.elapsed(), Wait::Async);
+        self.report_synced(runtime::since(started), Wait::Async);
         Ok(())
     }
 
     fn report_when_done(&self, answer: impl Future<Output = FromLog> + 'static) {
         let this = self.clone();
-        self.runtime.spawn(async move { this.report(answer.await) });
+        runtime::spawn(async move { this.report(answer.await) }).detach();
     }
 }

@@ -1,6 +1,6 @@
 //! Recovery: builds a tree and an open log from the data directories.
 //!
-//! 1. Lock the directories, and check that they belong together (`dir_check`).
+//! 1. Check that the directories, which the caller has locked, belong together (`dir_check`).
 //! 2. Read the register with the epochs and the generation (`epochs`).
 //! 3. Remove the leftovers of other generations.
 //! 4. Load the newest readable snapshot (`load`) and replay the log after it (`replay`). A second thread reads ahead
@@ -34,7 +34,7 @@ pub(crate) mod survivor;
 use std::error;
 
 use ids::{SessionId, Xid, Zxid};
-use storage::{DirLock, OpenError, OsDisk, Strategy};
+use storage::{DirLock, Disk, OpenError, OsDisk, Strategy};
 use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
@@ -47,6 +47,7 @@ use identity::{Identity, IdentityFile};
 
 use super::member_store::MemberStore;
 use crate::error::RunError;
+use crate::host::{Host, OsHost};
 use config::{Config, LogStrategy};
 use data_paths::DataPaths;
 use generation::{RecoveryStats, StoreOptions};
@@ -88,16 +89,18 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     }
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
-    let dir_check::DirCheck { paths, misfit, .. } = dir_check::check(&OsDisk::new(), config, &paths).await?;
-    match misfit.filter(|misfit| !(has_lost_segments(misfit, &paths) && damage::can_heal(config, &paths))) {
+    let disk = OsDisk::new();
+    let dir_check::DirCheck { paths, misfit, .. } = dir_check::check(&disk, config, &paths).await?;
+    match misfit.filter(|misfit| !(has_lost_segments(&disk, misfit, &paths) && damage::can_heal(&disk, config, &paths)))
+    {
         Some(misfit) => Err(RunError::DataDirectory(DirAdvice { config, paths: &paths }.on(&misfit).into())),
         None => Ok(()),
     }
 }
 
 /// Returns whether only the log's files are missing. Its directory would be missing too if its disk were not mounted.
-fn has_lost_segments(misfit: &DirMismatch, paths: &DataPaths) -> bool {
-    *misfit == DirMismatch::LogGone && paths.log().is_dir()
+fn has_lost_segments(disk: &impl Disk, misfit: &DirMismatch, paths: &DataPaths) -> bool {
+    *misfit == DirMismatch::LogGone && disk.is_dir(&paths.log())
 }
 
 /// Examines the directories, and fails if they do not belong together.
@@ -110,13 +113,13 @@ async fn check_directories(disk: &OsDisk, config: &Config, paths: &DataPaths) ->
 }
 
 /// The state recovered from disk.
-pub struct Recovery {
+pub struct Recovery<D: Disk = OsDisk> {
     /// The tree, including every acknowledged transaction. It is empty if the store is damaged.
     pub tree: Tree,
     /// The saved epochs.
     pub epochs: Epochs,
     /// The store that owns the log and the epochs from now on.
-    pub keeper: MemberStore<OsDisk>,
+    pub keeper: MemberStore<D>,
     /// How long recovery took, and how much it read.
     pub cost: RecoveryStats,
 }
@@ -126,17 +129,17 @@ pub struct Recovery {
 /// # Errors
 /// If the directories do not belong together, no tree can be built from them, or the epochs cannot be read.
 pub async fn recover(config: &Config, paths: &DataPaths, strategy: Strategy) -> Result<Recovery, RunError> {
-    recover_with(config, paths, strategy, OnDamage::Fail).await
+    recover_with::<OsHost>(config, paths, strategy, OnDamage::Fail).await
 }
 
 /// Like [`recover`], but a member that can fetch the state from its ensemble gets an empty one if its files are damaged.
 /// It must not vote or serve until a leader has replaced that.
-pub(crate) async fn recover_or_heal(
+pub(crate) async fn recover_or_heal<H: Host>(
     config: &Config,
     paths: &DataPaths,
     strategy: Strategy,
-) -> Result<Recovery, RunError> {
-    recover_with(config, paths, strategy, OnDamage::Heal).await
+) -> Result<Recovery<H::Disk>, RunError> {
+    recover_with::<H>(config, paths, strategy, OnDamage::Heal).await
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -145,20 +148,21 @@ enum OnDamage {
     Heal,
 }
 
-async fn recover_with(
+async fn recover_with<H: Host>(
     config: &Config,
     paths: &DataPaths,
     strategy: Strategy,
     on_damage: OnDamage,
-) -> Result<Recovery, RunError> {
-    let disk = OsDisk::new();
+) -> Result<Recovery<H::Disk>, RunError> {
+    let disk = H::disk();
     let dir_check::DirCheck { paths, mut kept, is_new, misfit } = dir_check::check(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
     let refuse = |misfit| Err(RunError::DataDirectory(advice.on(&misfit).into()));
-    let heals = on_damage == OnDamage::Heal && damage::can_heal(config, &paths);
+    let heals = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
     match misfit {
-        Some(misfit) if heals && has_lost_segments(&misfit, &paths) => {
-            return start_empty(advice, kept, strategy, &format!("{} has no log segment", paths.log().display())).await;
+        Some(misfit) if heals && has_lost_segments(&disk, &misfit, &paths) => {
+            return start_empty::<H>(advice, kept, strategy, &format!("{} has no log segment", paths.log().display()))
+                .await;
         }
         Some(misfit) => return refuse(misfit),
         None => {}
@@ -173,20 +177,20 @@ async fn recover_with(
             return refuse(DirMismatch::OldLog { ends, reached });
         }
         let damage = format!("the log in {} ends at zxid {ends}, but had reached {reached}", paths.log().display());
-        return start_empty(advice, kept, strategy, &damage).await;
+        return start_empty::<H>(advice, kept, strategy, &damage).await;
     }
     // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
-    let (keeper, mut tree, cost) = match open(&OsDisk::new(), advice, &mut kept, strategy).await {
+    let (keeper, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut kept, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error).filter(|_| heals) {
-            Some(damage) => return start_empty(advice, kept, strategy, &damage).await,
+            Some(damage) => return start_empty::<H>(advice, kept, strategy, &damage).await,
             None => return Err(with_repair_advice(error, advice)),
         },
     };
     let known = kept.identity.clone().unwrap_or_default();
     if is_alone {
         copy::clear_members(&mut tree);
-    } else if let Some(members) = copy::members_to_dial(config, &tree) {
+    } else if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
     let (ends, reached) = (tree.last_zxid(), known.reached_as_standalone());
@@ -196,7 +200,7 @@ async fn recover_with(
     if is_alone && ends < known.skip_to {
         skip_to(&keeper, &mut tree, known.skip_to).await?;
     }
-    record_identity(advice, &mut kept, tree.last_zxid()).await?;
+    record_identity(&disk, advice, &mut kept, tree.last_zxid()).await?;
     if !is_alone {
         keeper.keep_identity(kept);
     }
@@ -204,22 +208,27 @@ async fn recover_with(
 }
 
 /// Records what the next start must find. The log ends at `last`.
-async fn record_identity(advice: DirAdvice<'_>, kept: &mut IdentityFile<OsDisk>, last: Zxid) -> Result<(), RunError> {
-    let (disk, DirAdvice { config, paths }) = (OsDisk::new(), advice);
+async fn record_identity<D: Disk>(
+    disk: &D,
+    advice: DirAdvice<'_>,
+    kept: &mut IdentityFile<D>,
+    last: Zxid,
+) -> Result<(), RunError> {
+    let DirAdvice { config, paths } = advice;
     let member = config.membership.as_ref().map(|membership| membership.my_id);
     let identity = Identity {
         member,
-        log: dir_check::log_id(&disk, paths).await?,
-        reached: if member.is_none() || paths.register().exists() { last } else { Zxid::ZERO },
+        log: dir_check::log_id(disk, paths).await?,
+        reached: if member.is_none() || disk.exists(&paths.register()) { last } else { Zxid::ZERO },
         skip_to: Zxid::ZERO,
         other_dir: config.local.data_log_dir.clone(),
     };
     if paths.has_separate_log_dir() {
         let owner = Identity { reached: Zxid::ZERO, other_dir: config.local.data_dir.clone(), ..identity.clone() };
-        IdentityFile::open(&disk, paths.owner()).await?.save(&disk, owner).await?;
+        IdentityFile::open(disk, paths.owner()).await?.save(disk, owner).await?;
     }
-    kept.save(&disk, identity).await?;
-    copy::stamp(paths);
+    kept.save(disk, identity).await?;
+    copy::stamp(disk, paths).await;
     Ok(())
 }
 
@@ -227,14 +236,14 @@ async fn record_identity(advice: DirAdvice<'_>, kept: &mut IdentityFile<OsDisk>,
 ///
 /// A log that ends before the newest snapshot has lost transactions. Only a standalone server's file copy starts from that
 /// snapshot. A member would vote without writes that it has acknowledged, and could erase them from its ensemble.
-async fn open(
-    disk: &OsDisk,
+async fn open<H: Host>(
+    disk: &H::Disk,
     advice: DirAdvice<'_>,
-    kept: &mut IdentityFile<OsDisk>,
+    kept: &mut IdentityFile<H::Disk>,
     strategy: Strategy,
-) -> Result<(MemberStore<OsDisk>, Tree, RecoveryStats), RunError> {
-    let mut opened = open_unchanged(disk, advice, kept, strategy).await;
-    if opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(advice.paths) {
+) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
+    let mut opened = open_unchanged::<H>(disk, advice, kept, strategy).await;
+    if opened.as_ref().is_err_and(ends_before_snapshot) && copy::is_copied(disk, advice.paths) {
         let was_member = kept.identity.as_ref().is_some_and(|identity| identity.member.is_some());
         if was_member || advice.config.membership.is_some() {
             return Err(RunError::Recovery(advice.on_short_member_copy().into()));
@@ -246,40 +255,49 @@ async fn open(
                 "the data is a file copy whose log ends before its newest snapshot: starting from that snapshot, without any \
                  later transactions of the original"
             );
-            opened = open_unchanged(disk, advice, kept, strategy).await;
+            opened = open_unchanged::<H>(disk, advice, kept, strategy).await;
         }
     }
     opened
 }
 
 /// Opens the store of a damaged member.
-async fn start_empty(
+async fn start_empty<H: Host>(
     advice: DirAdvice<'_>,
-    kept: IdentityFile<OsDisk>,
+    kept: IdentityFile<H::Disk>,
     strategy: Strategy,
     damage: &str,
-) -> Result<Recovery, RunError> {
+) -> Result<Recovery<H::Disk>, RunError> {
     tracing::error!(
         "this member's data is damaged: {damage}. It fetches the state from a leader that the other members elect, and does \
          not vote or serve until then"
     );
-    let (paths, options) = (advice.paths.with_generation(0), StoreOptions::new(advice.config, strategy));
-    let (keeper, tree, cost) = MemberStore::open_damaged(OsDisk::new(), paths, options).await?;
+    let (paths, options) = (advice.paths.with_generation(0), store_options::<H>(advice.config, strategy));
+    let (keeper, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
     keeper.keep_identity(kept);
     Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
 }
 
 /// Loads the state and opens its log, without any repair.
-async fn open_unchanged(
-    disk: &OsDisk,
+async fn open_unchanged<H: Host>(
+    disk: &H::Disk,
     advice: DirAdvice<'_>,
-    kept: &IdentityFile<OsDisk>,
+    kept: &IdentityFile<H::Disk>,
     strategy: Strategy,
-) -> Result<(MemberStore<OsDisk>, Tree, RecoveryStats), RunError> {
-    let mut recipe = StoreOptions::new(advice.config, strategy);
+) -> Result<(MemberStore<H::Disk>, Tree, RecoveryStats), RunError> {
+    let mut recipe = store_options::<H>(advice.config, strategy);
     // There never was a log, or an operator has accepted that it is lost.
     recipe.log.may_create_after_snapshot = kept.identity.as_ref().is_some_and(|identity| identity.log.is_none());
     MemberStore::open(disk.clone(), advice.paths.with_generation(0), recipe).await
+}
+
+fn store_options<H: Host>(config: &Config, strategy: Strategy) -> StoreOptions {
+    let limits = H::limits();
+    StoreOptions {
+        threads: limits.load_threads,
+        part_max_bytes: limits.log_part_bytes,
+        ..StoreOptions::new(config, strategy)
+    }
 }
 
 fn ends_before_snapshot(error: &RunError) -> bool {
@@ -287,7 +305,7 @@ fn ends_before_snapshot(error: &RunError) -> bool {
 }
 
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
-async fn skip_to(keeper: &MemberStore<OsDisk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
+async fn skip_to(keeper: &MemberStore<impl Disk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
     let txn = Txn { session: SessionId::new(0), cxid: Xid::new(0), zxid, time: 0, op: TxnOp::Error(0), digest: None };
     let mut entry = Vec::new();

@@ -19,14 +19,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::Duration;
 
 use config::Scrub;
 use ids::Zxid;
-use runtime::blocking::ThreadPool;
+use runtime::blocking::{self, ThreadPool};
 use runtime::sleep;
-use storage::OsDisk;
+use storage::Disk;
 use storage::record::SegmentId;
 use storage::scrub::{DurableSegment, VerifyError, verify_snapshot};
 
@@ -41,9 +40,10 @@ use crate::task::notify::Notify;
 const HEAL_RETRY: Duration = Duration::from_secs(1);
 
 /// The state of the scrubber's tasks.
-pub struct Scrubber {
+pub struct Scrubber<D: Disk> {
+    disk: D,
     settings: Scrub,
-    store: Rc<MemberStore<OsDisk>>,
+    store: Rc<MemberStore<D>>,
     shared: Arc<Shared>,
     pool: ThreadPool,
     /// The damaged segments that have been reported and may still be in the log. The handles prevent the reuse of their
@@ -53,13 +53,14 @@ pub struct Scrubber {
     is_healing: Cell<bool>,
 }
 
-impl Scrubber {
+impl<D: Disk> Scrubber<D> {
     /// Spawns the scrubber's tasks, unless the settings disable it. They end with the executor.
-    pub fn start(settings: Scrub, store: Rc<MemberStore<OsDisk>>, shared: Arc<Shared>) {
+    pub fn start(disk: D, settings: Scrub, store: Rc<MemberStore<D>>, shared: Arc<Shared>) {
         if settings.rate_kib_per_s == 0 || settings.pause_ms == 0 {
             return;
         }
         let this = Rc::new(Scrubber {
+            disk,
             settings,
             store,
             shared,
@@ -91,7 +92,7 @@ impl Scrubber {
     /// Verifies every file once. Returns the first error that kept a file from being verified.
     async fn pass(&self, was_open: Option<SegmentId>) -> io::Result<()> {
         let was_healing = self.is_healing.get();
-        let snapshots = retention::list(&self.store.paths().snapshots()).await?;
+        let snapshots = retention::list(&self.disk, &self.store.paths().snapshots()).await?;
         // A truncation may have removed the snapshot that covered a damaged segment.
         let newest = snapshots.first().map(|(seq, _)| *seq);
         let is_needed = |segment: DurableSegment| segment.is_open() || newest < Some(segment.last_seq);
@@ -106,16 +107,17 @@ impl Scrubber {
     }
 
     async fn scrub_snapshot(&self, seq: u64, path: PathBuf) -> io::Result<()> {
-        let known = self.shared.scrubbing.damaged_snapshots().clone();
-        let verify = move |on_read: &mut dyn FnMut(u64)| {
-            let file = match SnapshotFile::at(path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-                file => file?,
-            };
-            let error = if known.contains(&file) { None } else { verify_snapshot(&file.path, seq, on_read).err() };
-            io::Result::Ok(error.filter(|_| file.is_in_place()).map(|error| (file, error)))
+        let file = match SnapshotFile::at(&self.disk, path).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            file => file?,
         };
-        if let Some((file, error)) = self.run_paced(verify).await?? {
+        if self.shared.scrubbing.damaged_snapshots().contains(&file) {
+            return Ok(());
+        }
+        let target = self.disk.scrub_target(&file.path);
+        if let Err(error) = self.run_paced(move |on_read| verify_snapshot(&target, seq, on_read)).await?
+            && file.is_in_place(&self.disk).await
+        {
             self.report(error)?;
             self.shared.scrubbing.damaged_snapshots().push(file);
         }
@@ -135,7 +137,8 @@ impl Scrubber {
             if is_busy || self.is_damaged(id) {
                 continue;
             }
-            match self.run_paced(move |on_read| segment.verify(previous, on_read)).await? {
+            let target = self.disk.scrub_target(&segment.path);
+            match self.run_paced(move |on_read| segment.verify(&target, previous, on_read)).await? {
                 Ok(end) => previous_end = Some(end),
                 Err(_) if self.segments().iter().all(|current| current.id != id) => {}
                 Err(error) => match self.report(error) {
@@ -155,7 +158,7 @@ impl Scrubber {
         let (shared, bytes_per_s) = (Arc::clone(&self.shared), u64::from(self.settings.rate_kib_per_s) * 1024);
         let mut on_read = move |len: u64| {
             shared.scrubbing.bytes.fetch_add(len, Ordering::Relaxed);
-            thread::sleep(Duration::from_nanos(len * 1_000_000_000 / bytes_per_s));
+            blocking::pause(Duration::from_nanos(len * 1_000_000_000 / bytes_per_s));
         };
         self.pool.run(move || verify(&mut on_read)).await.map_err(io::Error::other)
     }

@@ -41,7 +41,6 @@ impl Role {
         let pipeline = LogTasks {
             log: Rc::clone(keeper.log()),
             keeper: Rc::new(keeper),
-            runtime: ThisExecutor,
             reported: Rc::default(),
             reports: Rc::new(outlet),
             shared: Arc::new(Shared::new(1, 0)),

@@ -18,6 +18,7 @@ use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Committed, FromLog, StageTimes, ToLog, ToServe};
 use crate::metrics::{Counter, Latency, Summary};
+use crate::monitor;
 use crate::process::memory;
 use crate::task::clock::Now;
 use crate::task::work::{self, SLICE_UNITS};
@@ -145,6 +146,7 @@ impl Replica {
         let txn = &committed.txn;
         assert!(txn.zxid > self.announced, "transactions are announced in order, once");
         self.announced = txn.zxid;
+        monitor::notify(|monitor| monitor.on_announced(txn));
         // A quorum may have committed it before our own disk has it.
         let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync { at: now.instant, took: Duration::ZERO });
         committed.stages = StageTimes { synced: sync.at, committed: now.instant, ..committed.stages };
@@ -204,6 +206,7 @@ impl Replica {
 
     /// Replaces the tree of the replica and of every frontend.
     pub(super) fn distribute_tree(&mut self, tree: Tree) {
+        monitor::notify(|monitor| monitor.on_tree_replaced(&tree));
         let far = self.serve.iter().filter(|core| !core.is_near()).count();
         if far == 0 {
             memory::discard(self.tree.replace(tree));

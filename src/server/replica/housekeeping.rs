@@ -4,17 +4,16 @@
 //! configuration changes.
 
 use std::cell::{Cell, RefCell};
+use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use config::{Config, Purge};
 use futures_channel::oneshot;
 use output::cause::with_cause;
-use runtime::blocking::ThreadPool;
 use runtime::sleep;
-use storage::OsDisk;
 use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
 use zab::config::EnsembleConfig;
@@ -24,6 +23,7 @@ use super::member::Member;
 use super::snapshots::{self, SnapshotControl, WriteError};
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
+use crate::host::Host;
 use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::member_list;
 use crate::metrics::Summary;
@@ -46,7 +46,7 @@ const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
 const SWEEP_NODES: usize = 256;
 
 /// The shared state of the background tasks.
-pub struct Housekeeping {
+pub struct Housekeeping<H> {
     /// The current configuration.
     config: RefCell<Arc<Config>>,
     /// Gives access to the replica, which closes sessions and deletes nodes through transactions.
@@ -68,9 +68,10 @@ pub struct Housekeeping {
     /// Holds the scrubber's requests and findings.
     shared: Arc<Shared>,
     stop: Stop,
+    host: PhantomData<H>,
 }
 
-impl Housekeeping {
+impl<H: Host> Housekeeping<H> {
     /// Spawns the background tasks for the replica in `roles`. They end with the executor.
     pub fn start(
         roles: &Rc<Roles>,
@@ -81,7 +82,7 @@ impl Housekeeping {
         stop: Stop,
     ) {
         let replica = roles.replica();
-        let this = Rc::new(Housekeeping {
+        let this = Rc::new(Self {
             config: RefCell::new(Arc::new(settings.config.clone())),
             roles: Rc::clone(roles),
             tree: Rc::clone(&replica.tree),
@@ -93,6 +94,7 @@ impl Housekeeping {
             has_written: Cell::new(false),
             shared: Arc::clone(&replica.shared),
             stop,
+            host: PhantomData,
         });
         drop(replica);
         runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
@@ -122,7 +124,6 @@ impl Housekeeping {
     async fn save_config_changes(self: Rc<Self>) {
         let Some(file) = self.config().local.file.clone() else { return };
         let changed = Rc::clone(&self.roles.replica().members_changed);
-        let pool = ThreadPool::serial("members");
         let Some(membership) = self.config().membership.clone() else { return };
         let mut has_joined = membership.version != 0;
         loop {
@@ -133,10 +134,7 @@ impl Housekeeping {
             if !has_joined {
                 continue;
             }
-            let (config, membership, path) = (self.config(), membership.clone(), file.clone());
-            let save = move || member_list::save(&config, &membership, &path, list, names_client);
-            let written = pool.run(save).await;
-            match written.unwrap_or_else(|error| Err(std::io::Error::other(error))) {
+            match member_list::save::<H>(&self.config(), &membership, &file, list, names_client).await {
                 Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
                 Err(error) => {
                     tracing::error!(file = %file.display(), "cannot save the new member list: {error}; the list in the data applies at the next start");
@@ -174,7 +172,7 @@ impl Housekeeping {
     /// snapshot, because nothing else makes files obsolete.
     async fn take_snapshots(self: Rc<Self>) {
         self.purge().await;
-        let mut purged = Instant::now();
+        let mut purged = runtime::now();
         let due = Rc::clone(&self.roles.replica().snapshot_due);
         self.roles.replica().count_towards_snapshot(self.recovered_records, 0);
         // The size of the replayed log is unknown, so the transaction count alone can trigger the first snapshot.
@@ -195,9 +193,9 @@ impl Housekeeping {
                 sleep(SNAPSHOT_RETRY).await;
             }
             let hours = if let Purge::Hours(hours) = self.config().local.storage.retention.purge { hours } else { 0 };
-            if purged.elapsed() >= Duration::from_secs(3600 * u64::from(hours)) {
+            if runtime::since(purged) >= Duration::from_secs(3600 * u64::from(hours)) {
                 self.purge().await;
-                purged = Instant::now();
+                purged = runtime::now();
             }
         }
     }
@@ -242,10 +240,10 @@ impl Housekeeping {
         // If the snapshot fails, these senders are dropped, which tells the requesters.
         let wanted = self.wanted.take();
         self.has_written.set(false);
-        let started = Instant::now();
+        let started = runtime::now();
         self.roles.replica().snapshot_begins();
         let dir = self.snapshot_dir.borrow().clone();
-        let head = match snapshots::write(OsDisk::new(), &self.tree, &dir, &work).await {
+        let head = match snapshots::write(H::disk(), &self.tree, &dir, &work).await {
             Ok(Some(head)) => head,
             Ok(None) if self.snapshot_control.is_lent() => {
                 tracing::info!("abandoned a snapshot to send one to a learner; retrying in {SNAPSHOT_RETRY:?}");
@@ -268,11 +266,11 @@ impl Housekeeping {
                 return false;
             }
         };
-        let took = started.elapsed();
+        let took = runtime::since(started);
         tracing::info!(zxid = %head.zxid, znodes = head.nodes, ?took, "snapshot written");
         self.roles.replica().metrics.record(Summary::Snapshot, took.as_millis() as u64);
         self.has_written.set(true);
-        set_aside_damaged(&self.shared.scrubbing).await;
+        set_aside_damaged(&H::disk(), &self.shared.scrubbing).await;
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
         wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
@@ -301,8 +299,8 @@ impl Housekeeping {
         let _work = self.snapshot_control.begin().await;
         let dir = self.snapshot_dir.borrow().clone();
         let kept = retention.snapshots as usize;
-        if self.has_written.get() || is_purge_safe(&dir, kept).await {
-            snapshots::purge(OsDisk::new(), &dir, kept, &self.log).await;
+        if self.has_written.get() || is_purge_safe(&H::disk(), &dir, kept).await {
+            snapshots::purge(H::disk(), &dir, kept, &self.log).await;
         } else {
             tracing::warn!("nothing is purged until the next snapshot, because the newest {kept} cannot be read");
         }

@@ -8,17 +8,38 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ids::Zxid;
+use storage::Disk;
 use tree::txn::{Txn, TxnOp};
 
 use crate::executor::shared::{LogRoom, Shared};
 use crate::log::server_log::ServerLog;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Entries, ToLog};
+use crate::monitor;
+
+/// A log on the replica's executor. The trait hides its disk, so that the replica needs no type parameter.
+pub trait DirectLog {
+    /// See [`ServerLog::append_or_queue`].
+    fn append_or_queue(&self, zxid: Zxid, entry: &[u8]);
+    /// See [`ServerLog::room`].
+    fn room(&self) -> LogRoom;
+}
+
+impl<D: Disk> DirectLog for ServerLog<D> {
+    fn append_or_queue(&self, zxid: Zxid, entry: &[u8]) {
+        self.append_or_queue(zxid, entry);
+    }
+
+    fn room(&self) -> LogRoom {
+        self.room()
+    }
+}
 
 /// Passes transactions and commands from the replica to the log.
 pub struct LogPort {
     /// The log, if it is appended to directly.
-    log: Option<Rc<ServerLog>>,
+    log: Option<Rc<dyn DirectLog>>,
     to_log: Outlet<ToLog>,
     shared: Arc<Shared>,
     record_len_max: usize,
@@ -33,7 +54,7 @@ impl LogPort {
     /// directly.
     pub fn new(
         to_log: Outlet<ToLog>,
-        log: Option<Rc<ServerLog>>,
+        log: Option<Rc<dyn DirectLog>>,
         shared: Arc<Shared>,
         record_len_max: usize,
     ) -> LogPort {
@@ -42,6 +63,7 @@ impl LogPort {
 
     /// Appends a transaction and returns its encoded length. The caller must have checked [`room`](LogPort::room).
     pub fn append(&self, txn: &mut Txn) -> usize {
+        monitor::notify(|monitor| monitor.on_appended(txn));
         let Some(log) = &self.log else {
             let zxid = txn.zxid;
             return self.gathered.borrow_mut().push(zxid, |out| encode_within(self.record_len_max, txn, out));
@@ -71,6 +93,7 @@ impl LogPort {
             self.log.is_none() || !matches!(message, ToLog::Entry { .. }),
             "entries must not be posted to a log that is appended to directly"
         );
+        monitor::notify(|monitor| monitor.on_log_command(&message));
         self.post_gathered();
         self.to_log.post(message);
     }

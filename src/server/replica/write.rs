@@ -12,7 +12,6 @@ use ids::Zxid;
 use proto::error::DecodeError;
 use proto::opcode::OpCode;
 use proto::record as wire;
-use std::time::Instant;
 use tree::code::Code;
 use tree::prep::PrepContext;
 use tree::request::Request;
@@ -114,13 +113,13 @@ impl Replica {
             frame: order.frame,
             settings: &self.settings,
         };
-        let closing = matches!(request, Request::CloseSession).then(Instant::now);
+        let closing = matches!(request, Request::CloseSession).then(runtime::now);
         let touched = self.prep.touched();
         let mut txn = self.prep.prepare(&self.tree.borrow(), &context, request);
         self.metrics.count(Counter::PrepQueued, 1);
         self.metrics.count(Counter::ChangesQueued, self.prep.touched() - touched);
         if let Some(began) = closing {
-            self.metrics.time(Latency::ClosePrep, began.elapsed());
+            self.metrics.time(Latency::ClosePrep, runtime::since(began));
         }
         if txn.op == TxnOp::Error(Code::QuotaExceeded.to_i32()) {
             let path = order.frame.and_then(|frame| str::from_utf8(codec::request::peek_path(frame)?).ok());

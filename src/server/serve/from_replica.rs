@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
 
 use ids::Zxid;
 use proto::opcode::OpCode;
@@ -16,6 +15,7 @@ use super::connection::Phase;
 use super::queue::{Backlog, Wait};
 use crate::mailbox::messages::{ConnId, Mode, ToServe};
 use crate::metrics::{Counter, Latency, Summary};
+use crate::monitor;
 use crate::process::memory;
 use crate::task::clock::Now;
 
@@ -23,8 +23,9 @@ impl Frontend {
     /// Handles messages. Returns the zxid of the last transaction applied, if any.
     pub fn take(&mut self, messages: impl Iterator<Item = ToServe>, now: Now) -> Option<Zxid> {
         let (mut applied, mut commits) = (None, 0);
-        let (began, before) = (Instant::now(), self.waiting.get());
+        let (began, before) = (runtime::now(), self.waiting.get());
         for message in messages {
+            monitor::notify(|monitor| monitor.on_reply(self.core, &message));
             if let ToServe::Committed(batch) = &message {
                 if applied.is_none() {
                     self.flush_dirty(VecDeque::pop_front);
@@ -32,6 +33,7 @@ impl Frontend {
                 self.flush_excess_notifications();
                 for committed in batch.iter() {
                     self.apply(committed, now);
+                    monitor::notify(|monitor| monitor.on_applied(&committed.txn, &self.tree.borrow()));
                     applied = Some(committed.txn.zxid);
                     commits += 1;
                 }
@@ -40,7 +42,7 @@ impl Frontend {
             }
         }
         if applied.is_some() {
-            self.metrics.time(Latency::StageApply, began.elapsed());
+            self.metrics.time(Latency::StageApply, runtime::since(began));
             self.record_batch(before, commits);
         }
         applied

@@ -36,11 +36,11 @@ const HINT_PAUSE_MS: i64 = 3_600_000;
 const REQUESTS_PER_WRITE_MIN: u64 = 5;
 
 /// Watches the frontend on this executor. Returns at once if more frontends are not possible.
-pub async fn hint_when_saturated(roles: Rc<Roles>) {
+pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
     let (mut detector, max) = {
         let frontend = roles.frontend();
         let options = plan_options(&frontend.settings.config);
-        let max = tuning::serving_cores_max(&Machine::read(), &options);
+        let max = tuning::serving_cores_max(&cpus, &options);
         let Some(detector) = SaturationDetector::new(frontend.serve_cores, max, options.spin_us, frontend.sample())
         else {
             return;

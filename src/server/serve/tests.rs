@@ -6,6 +6,7 @@ mod resume;
 use std::cell::{Cell, RefMut};
 use std::io;
 use std::path::Path;
+use std::time::Instant;
 
 use bytes::Bytes;
 use config::Define;

@@ -2,12 +2,12 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use tuning::{Machine, PlanOptions};
 
 use super::*;
-use crate::link::{ACCEPTED_MAX, Endpoint, LinkSettings};
 
 /// A startup timeout that is long enough even on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,36 +40,14 @@ fn starts_and_stops(layout: &str) {
     std::fs::write(directory.path().join("myid"), "1").unwrap();
     let mut config = config::load(Some(&path), &[]).unwrap().config;
     config.local.client_port = 0;
-    let here = |port| vec![Endpoint { host: Some("127.0.0.1".into()), port }];
-    let link = LinkSettings {
-        tls: None,
-        election: here(ports[0]),
-        quorum: here(ports[1]),
-        bind_retries: Some(1),
-        keepalive: false,
-        login: None,
-        accepted_max: ACCEPTED_MAX,
-    };
     let wishes = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() };
     let plan = tuning::plan(&Machine::read(), &wishes).unwrap();
-    let serve_cores = plan.holders(Role::Serve).count();
     let stop = Stop::default();
-    let common = ExecutorContext {
-        certificates: None,
-        config,
-        layout: plan.to_string(),
-        greeting: None,
-        stop: stop.clone(),
-        shared: Arc::new(Shared::new(serve_cores, TRACE_MASK_DEFAULT)),
-        desk: RequestChannel::default(),
-        views: RequestChannel::default(),
-        copies: BackupChannels::default(),
-        reloads: Reloads::default(),
-        serve_cores,
-        link: Some(link),
-        has_peers: true,
-    };
-    let server = thread::spawn(move || run_plan(&plan, common, &ThreadDump::default()));
+    let context = ExecutorContext::new(config, &plan, stop.clone()).unwrap();
+    let server = thread::spawn(move || {
+        let _locks = claim_data(&context.config)?;
+        block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
+    });
     let mut peers = ports.map(connect);
     for peer in &mut peers {
         peer.write_all(b"hello").unwrap();

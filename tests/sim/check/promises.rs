@@ -117,6 +117,12 @@ impl Promises {
         self.members.remove(&member);
     }
 
+    /// Records that a member knows that it has lost its history. Its promises of epochs still hold.
+    pub fn found_damage(&mut self, member: NodeId) {
+        let word = self.members.entry(member).or_default();
+        *word = MemberPromises { promised: word.promised, states: word.states, ..MemberPromises::default() };
+    }
+
     /// Checks the state that a member recovered at startup.
     ///
     /// # Errors

@@ -193,6 +193,10 @@ impl Checker<Process> for EnsembleChecker {
                 self.add_leader(at, node);
                 self.observe(at, CheckEvent::BecameLeader { member: node, epoch: epoch.into() })
             }
+            Report::ReusesZxids(last) => {
+                self.ordered.retain(|zxid, _| *zxid <= last);
+                Ok(())
+            }
             Report::Idle => {
                 if let Some(place) = &mut self.positions[node] {
                     place.is_serving = false;

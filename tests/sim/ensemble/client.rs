@@ -37,6 +37,10 @@ const REPLIES_TO_FINISH: usize = 5;
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of requests that are reconfigurations, if membership is dynamic.
 const RECONFIG_PERCENT: usize = 3;
+/// The default frequencies of creates, sequential creates, sets, multis, deletes, reads, syncs and closes.
+pub const REQUEST_WEIGHTS: [u32; 8] = [16, 4, 30, 4, 10, 24, 6, 1];
+/// The xid of requests to transfer leadership. Their replies are not checked.
+const TRANSFER_XID: i32 = i32::MAX;
 /// The percentage of reads whose reply takes several turns.
 const LONG_READ_PERCENT: usize = 5;
 /// In a run with proxies: the percentage of abandoned connections whose other side is not notified, of connections that
@@ -239,6 +243,10 @@ impl Client {
             self.is_authenticated = true;
             return self.send_special(xid::AUTH, ClientOp::Auth, context);
         }
+        if !context.is_quiet() && context.random().chance(self.setup.transfer_percent) {
+            let successor = context.random().below(self.setup.servers);
+            return self.send(frames::encode_transfer(TRANSFER_XID, successor, context.random().chance(30)), context);
+        }
         if context.is_quiet() && self.done >= REPLIES_TO_FINISH {
             // Stop sending. On a slow network, some request would otherwise always be outstanding.
             if self.outstanding.is_empty() && !std::mem::replace(&mut self.is_finished, true) {
@@ -290,7 +298,7 @@ impl Client {
             return workload::choose_op(self.setup.paths, self.is_authenticated, random);
         }
         let path = random.below(paths) as Path;
-        match random.weighted(&[16, 4, 30, 4, 10, 24, 6, 1]) {
+        match random.weighted(&self.setup.request_weights) {
             0 => ClientOp::Create(path, random.chance(40)),
             1 => ClientOp::CreateNext { is_ephemeral: random.chance(70) },
             2 => ClientOp::Set(path, if random.chance(20) { random.below(4) as i32 } else { -1 }),
@@ -397,6 +405,7 @@ impl Client {
                 assert_eq!(header.err, 0, "authentication cannot fail");
                 return self.report(|| ProxyEvent::Authenticated, context);
             }
+            TRANSFER_XID => return,
             xid::PING => {
                 return self.report(|| ProxyEvent::Reply(Reply::decode(0, ClientOp::Ping, header, body)), context);
             }

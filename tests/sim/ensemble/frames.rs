@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use proto::jute::{Reader, Record, Writer, decode};
 use proto::record::{
-    Acl, AddWatchRequest, AuthPacket, Create2Response, CreateRequest, CreateResponse, DeleteRequest, ExistsRequest,
-    ExistsResponse, GetChildrenRequest, GetDataRequest, GetDataResponse, Id, MultiOp, MultiReadOp, MultiReadRequest,
-    MultiRequest, MultiResponse, MultiResult, ReconfigRequest, RemoveWatchesRequest, Request, RequestHeader,
-    SetDataRequest, SetDataResponse, SyncRequest,
+    Acl, AddWatchRequest, AuthPacket, CONTROL_OP, ControlRequest, Create2Response, CreateRequest, CreateResponse,
+    DeleteRequest, ExistsRequest, ExistsResponse, GetChildrenRequest, GetDataRequest, GetDataResponse, Id, MultiOp,
+    MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse, MultiResult, NO_MEMBER, ReconfigRequest,
+    RemoveWatchesRequest, Request, RequestHeader, SetDataRequest, SetDataResponse, SyncRequest,
 };
 use tree::acl::perms;
 use tree::code::Code;
@@ -187,6 +187,16 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
     frame(|writer| {
         RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
         request.encode(writer);
+    })
+}
+
+/// Encodes the request of `transfer-leader --to`. If `drains` is set, it is that of `drain`, so `node` must not lead.
+pub fn encode_transfer(xid: i32, node: NodeId, drains: bool) -> Vec<u8> {
+    let member = node as i64 + 1;
+    let (successor, draining) = if drains { (NO_MEMBER, vec![member]) } else { (member, Vec::new()) };
+    frame(|writer| {
+        RequestHeader { xid, op: CONTROL_OP }.encode(writer);
+        ControlRequest::TransferLeader { successor, draining, unchecked: Vec::new(), is_dry_run: false }.encode(writer);
     })
 }
 

@@ -1,44 +1,33 @@
-//! Simulated ensembles of the real server: the production replica, tree, storage and log tasks, with simulated clients.
+//! Simulated ensembles of the real server, with simulated clients.
 //!
 //! A `Process` is a server, a client or a proxy, depending on its node id. All report what they do to the checker.
 //!
-//! - Servers: [`server`] is the process, [`roles`] runs its roles, and [`parts`] configures them. [`connections`] and
-//!   [`client_link`] handle clients, and [`sockets`] handles other members. [`runtime`] runs the log's tasks,
-//!   [`snapshots`] takes snapshots, [`cpu`] charges time for work, and [`log_capture`] captures log output.
+//! - Servers: [`server`] is the process, which runs on a [`machine`] as its [`deployment`] says. [`log_capture`] captures
+//!   its log output.
 //! - Clients: [`client`] sends random requests, which [`frames`] encodes. [`users`] has clients that use recipes,
 //!   and [`overload`] has clients that cause bursts of work.
 //! - Proxies: [`proxied`] puts proxies between clients and servers, and [`write_ids`] follows writes through them.
 //! - Setup: [`trial`] derives the ensemble and faults from a seed, and [`operator`] manages membership lists.
-//! - Checking: [`serve_monitor`] and [`quorum_tap`] produce reports, and [`txn_summary`] converts transactions for the
+//! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`txn_summary`] converts transactions for the
 //!   checks. [`checker`] evaluates the reports, or [`lineage`] when a majority of disks is wiped. [`forger`]
 //!   injects a bug that the checks must find.
 //!
-//! Invariant: all decisions in a server are made by production code. Only the surrounding I/O is reimplemented here:
-//! the loop of `server::turn`, the sockets of `server::link`, and the tasks of `server::serve::connections` and
-//! `server::replica::housekeeping`.
-//!
-//! Mailboxes between executors are not simulated. All roles of a server share one executor.
+//! Invariant: nothing here reimplements a part of the server. Only the machine below it is simulated.
 
 pub mod checker;
 pub mod client;
-pub mod client_link;
-pub mod connections;
-pub mod cpu;
+pub mod deployment;
 pub mod forger;
 pub mod frames;
 pub mod lineage;
 pub mod log_capture;
+pub mod machine;
+pub mod monitor;
 pub mod operator;
 pub mod overload;
-pub mod parts;
 pub mod proxied;
 pub mod quorum_tap;
-pub mod roles;
-pub mod runtime;
-pub mod serve_monitor;
 pub mod server;
-pub mod snapshots;
-pub mod sockets;
 #[cfg(test)]
 mod tests;
 pub mod trial;
@@ -46,18 +35,19 @@ pub mod txn_summary;
 pub mod users;
 pub mod write_ids;
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use zab::config::EnsembleConfig;
-use zab::election::ElectionSettings;
-use zab::settings::ZabLimits;
 
 use crate::check::{CheckEvent, Session, Txn, Zxid};
+use crate::faults::Fault;
 use crate::network::NodeId;
 use crate::schedule::Micros;
 use crate::stream::StreamId;
 use crate::world::{Context, Event, Node};
 use client::Client;
+use deployment::Deployment;
 use forger::Forger;
 use operator::SharedOperator;
 use overload::crowd::{Burst, Crowd};
@@ -82,26 +72,18 @@ pub struct Setup {
     pub servers: usize,
     /// The ensemble's configuration, or its initial configuration if membership changes.
     pub config: Arc<EnsembleConfig>,
-    /// In a server's own copy: the committed configuration that it found in its data.
-    pub committed: Option<Arc<EnsembleConfig>>,
     /// The simulated operator that manages membership changes, or `None` if membership is static.
     pub operator: Option<SharedOperator>,
-    /// The timeouts and limits for leading and following.
-    pub limits: ZabLimits,
-    /// The election timeouts.
-    pub election: ElectionSettings,
-    /// The size of a log segment in bytes.
-    pub segment_len: u64,
-    /// The number of requests in progress above which a server stops reading from clients that already have one.
-    pub outstanding_limit: usize,
-    /// The maximum number of transactions between two snapshots.
-    pub snapshot_every: usize,
-    /// The initial zxid counter of each epoch. A value near the limit causes frequent handovers.
-    pub first_counter: u32,
+    /// The settings and the layout of the servers.
+    pub deployment: Deployment,
     /// The maximum time between two steps of a client.
     pub think_time_max: Micros,
     /// The percentage of a client's steps in which it moves to another server.
     pub reconnect_percent: usize,
+    /// The relative frequency of each kind of request, in the order of [`client::REQUEST_WEIGHTS`].
+    pub request_weights: [u32; 8],
+    /// The percentage of a client's steps in which it asks the leader to hand over, as an operator does.
+    pub transfer_percent: usize,
     /// The shortest session timeout that clients request, in ms.
     pub session_timeout_min_ms: i32,
     /// The number of znodes that clients contend for.
@@ -112,6 +94,10 @@ pub struct Setup {
     pub forges_confirmations: bool,
     /// The percentage of restarted servers that find their tree wrong once they serve, and heal.
     pub divergence_percent: usize,
+    /// The server whose files are damaged during the run, if any.
+    pub damaged: Option<NodeId>,
+    /// Whether a server may exit with an error, because disks fail or lose their data.
+    pub may_fail: bool,
     /// The burst of work that the only client process causes, if any.
     pub burst: Option<Burst>,
     /// The time that a server needs for one unit of work.
@@ -155,6 +141,8 @@ pub enum Report {
         /// The epoch that it leads, if it is the leader.
         leads: Option<u32>,
     },
+    /// A standalone server has restarted. It will reuse the zxids after this one, which it had not logged.
+    ReusesZxids(Zxid),
     /// A member stopped serving clients.
     Idle,
     /// An event that is passed to the checks unchanged.
@@ -233,6 +221,14 @@ impl Node for Process {
             Process::Proxy(proxy) => proxy.on_event(event, context),
         }
     }
+
+    fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Self>) {
+        match self {
+            Process::Server(server) => server.on_fault(fault, begins, context),
+            Process::Forger(forger) => forger.server.on_fault(fault, begins, context),
+            Process::Client(_) | Process::User(_) | Process::Crowd(_) | Process::Proxy(_) => {}
+        }
+    }
 }
 
 /// Returns a server's line in the ensemble configuration. `role` is `participant` or `observer`.
@@ -248,4 +244,16 @@ pub fn host(node: NodeId) -> String {
 /// Returns the node with this host name.
 pub fn node_of(host: &str) -> Option<NodeId> {
     host.strip_prefix('n')?.parse().ok()
+}
+
+/// Returns the IP address of a node.
+pub fn address_of(node: NodeId) -> IpAddr {
+    Ipv4Addr::new(10, 0, 0, node as u8).into()
+}
+
+/// Returns the node with this IP address.
+pub fn node_at(address: IpAddr) -> Option<NodeId> {
+    let IpAddr::V4(address) = address else { return None };
+    let [10, 0, 0, node] = address.octets() else { return None };
+    Some(node.into())
 }

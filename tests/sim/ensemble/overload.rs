@@ -2,7 +2,7 @@
 //!
 //! Work is made expensive, so that a burst takes several times as long as a member may be silent. No faults are injected.
 //!
-//! Invariant: no member stops serving, and every member closes all sessions in the end. [`cpu`](super::cpu) checks the
+//! Invariant: no member stops serving, and every member closes all sessions in the end. The [monitor](super::monitor) checks the
 //! length of each turn.
 
 pub mod crowd;
@@ -43,7 +43,7 @@ impl Trial for OverloadTrial {
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         log_capture::fail_on_protocol_violation();
         let mut random = Random::new(seed);
-        let drawn = EnsembleTrial { profile: Profile::Calm }.draw(&mut random).setup;
+        let mut drawn = EnsembleTrial { profile: Profile::Calm }.draw(&mut random).setup;
         let lines: Vec<String> = (0..SERVERS).map(|node| line(node, "participant")).collect();
         let config = EnsembleConfig::parse(&(lines.join("\n") + "\nversion=0")).expect("the configuration is valid");
         let burst = match seed % 2 {
@@ -54,15 +54,12 @@ impl Trial for OverloadTrial {
                 server: random.below(SERVERS),
             },
         };
-        let setup = Setup {
-            servers: SERVERS,
-            config: Arc::new(config),
-            first_counter: 0,
-            snapshot_every: 1000,
-            unit_cost: UNIT_COST,
-            burst: Some(burst),
-            ..drawn
-        };
+        ["testingonly.initialZxid=0", "snapCount=1000"].into_iter().for_each(|line| drawn.deployment.set(line));
+        drawn.deployment.is_standalone = false;
+        // The watches of a client are restored in one request.
+        (drawn.deployment.request_len_max, drawn.deployment.segment_kib) = (128 << 10, 1024);
+        let setup =
+            Setup { servers: SERVERS, config: Arc::new(config), unit_cost: UNIT_COST, burst: Some(burst), ..drawn };
         let (nodes, quality) = (SERVERS + 1, NetworkQuality::LOCAL);
         let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
         let mut checker = OverloadChecker { left: [burst.sessions(); SERVERS], has_begun: false };

@@ -6,7 +6,7 @@ use crate::faults::Profile;
 use crate::run::{Range, Trial, run_seeds};
 use crate::trace::Detail;
 
-/// The number of seeds per profile. In a test build, all together take at most a minute on two CPUs.
+/// The number of seeds per profile.
 const SEEDS: u64 = 50;
 
 #[test]

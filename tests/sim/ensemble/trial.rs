@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use server::replica::member::ROLL_OVER_AT;
 use support::random::Random;
 use tree::tree::Tree;
 use zab::config::EnsembleConfig;
-use zab::election::ElectionSettings;
-use zab::settings::ZabLimits;
 
 use super::checker::EnsembleChecker;
+use super::client::REQUEST_WEIGHTS;
+use super::deployment::Deployment;
 use super::lineage::LineageChecker;
 use super::operator::Operator;
 use super::write_ids::WriteIds;
 use super::{Process, Setup, frames, line, log_capture};
 use crate::check::{CheckEvent, Path, Session};
-use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
+use crate::faults::damage::Damage;
+use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile, some_of};
 use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -37,6 +37,9 @@ const SPAN_PER_MEMBER: Micros = 5 * SECOND;
 pub(super) const LEADER_BOUND: Micros = 10 * SECOND;
 /// The time after the last fault within which all clients must finish and all members must be in sync.
 pub(super) const BOUND: Micros = 30 * SECOND;
+
+/// The percentage of single servers that are standalone, and not an ensemble of one.
+const STANDALONE_PERCENT: usize = 65;
 
 /// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -79,42 +82,36 @@ impl EnsembleTrial {
         let text = config_text(random, voters, members, may_have_groups);
         let config = Arc::new(EnsembleConfig::parse(&text).expect("the generated configuration is valid"));
         let operator = is_dynamic.then(|| Rc::new(RefCell::new(Operator::new(servers, Arc::clone(&config)))));
-        let mut limits = limits(random);
-        let election = ElectionSettings {
-            settle_ms: 50 + random.below(100) as i64,
-            resend_min_ms: 100,
-            resend_max_ms: 1000,
-            takes_newer_config: is_dynamic,
-        };
-        let segment_len = 64 << (10 + random.below(3));
-        // Keep little history in memory, so that large values evict the rest.
-        limits.kept_bytes = segment_len as usize / 16;
+        let mut deployment = Deployment::draw(random);
+        deployment.is_standalone = servers == 1 && random.chance(STANDALONE_PERCENT);
+        if is_dynamic {
+            // Authorization of reconfig requests is not under test.
+            ["reconfigEnabled=true", "skipACL=yes"].into_iter().for_each(|line| deployment.set(line));
+        }
         let mut setup = Setup {
             servers,
             config,
-            committed: None,
             operator,
-            limits,
-            election,
-            segment_len,
-            outstanding_limit: random.pick(&[1000, 1000, 20, 3]),
-            snapshot_every: random.pick(&[20, 60, 200, 1000]),
+            deployment,
             think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
             reconnect_percent: random.pick(if self.profile == Profile::Elections {
                 &[1, 4, 8, 15]
             } else {
                 &[0, 0, 1, 4]
             }),
+            request_weights: some_of(REQUEST_WEIGHTS, random),
+            transfer_percent: 0,
             session_timeout_min_ms: 400,
             paths: random.pick(&[3, 8, 20]),
             usage: None,
             forges_confirmations: false,
             divergence_percent: 0,
+            damaged: None,
+            may_fail: true,
             burst: None,
             unit_cost: 1,
             proxies: None,
             write_ids: WriteIds::default(),
-            first_counter: if random.chance(25) { ROLL_OVER_AT - 1 - random.below(300) as u32 } else { 0 },
         };
         if self.profile == Profile::Failovers {
             // Busy clients, with timeouts that outlast an election.
@@ -149,7 +146,7 @@ impl EnsembleTrial {
             Profile::Members => &[2, 3, 3, 4][..],
             Profile::Wipes | Profile::Failovers | Profile::Isolation => &[3, 3, 3, 4, 5],
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
-            _ => &[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
+            _ => &[1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
         });
         let observes = match self.profile {
             Profile::Elections => 60,
@@ -175,25 +172,6 @@ impl EnsembleTrial {
             wipe(random, &mut plan, draw);
         }
         plan
-    }
-}
-
-/// Returns short timeouts, so that a run has many terms. Some runs let a leader sync only one learner at a time, so
-/// that observers must retry.
-fn limits(random: &mut Random) -> ZabLimits {
-    let is_narrow = random.chance(25);
-    ZabLimits {
-        tick_ms: 200,
-        init_ms: 2000,
-        sync_ms: 1000,
-        heartbeat_ms: 50,
-        suspect_ms: 300,
-        epoch_ms: random.pick(&[300, 2000]),
-        connect_ms: random.pick(&[500, 2000]),
-        snap_syncs_max: if is_narrow { 1 } else { 10 },
-        diff_syncs_max: if is_narrow { 1 } else { 100 },
-        observer_reconnect_ms: random.pick(&[0, 0, 100]),
-        ..ZabLimits::default()
     }
 }
 
@@ -247,6 +225,29 @@ fn wipe(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     plan.quiet_from = end;
 }
 
+/// Damages the files of one member, while it runs or while it is down. The others must be a quorum without it.
+fn damage(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    let (node, voters) = (random.below(draw.setup.servers), draw.setup.servers - draw.observers);
+    let has_wipe = plan.faults.iter().any(|planned| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. }));
+    if has_wipe || (node < voters && (voters < 3 || draw.has_groups)) {
+        return;
+    }
+    for _ in 0..1 + random.below(3) {
+        // Late in the run, so that there are snapshots and old segments.
+        let (begin, is_down) = (draw.span / 3 + random.bits() % (draw.span / 2), random.chance(60));
+        if is_down {
+            let fault = Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now };
+            plan.faults.push(PlannedFault {
+                begin: begin - MILLI,
+                end: begin + 1 + random.bits() % (draw.span / 6),
+                fault,
+            });
+        }
+        let fault = Fault::Damage { node, damage: Damage::draw(random, is_down) };
+        plan.faults.push(PlannedFault { begin, end: begin + 1, fault });
+    }
+}
+
 /// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
 /// depends on an observer.
 fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
@@ -270,7 +271,11 @@ impl Trial for EnsembleTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
         let draw = self.draw(&mut random);
-        self.draw_plan(&mut random, &draw)
+        let mut plan = self.draw_plan(&mut random, &draw);
+        if matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos) && random.chance(40) {
+            damage(&mut random, &mut plan, &draw);
+        }
+        plan
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
@@ -294,10 +299,20 @@ impl Trial for StaleListTrial {
 impl EnsembleTrial {
     fn play_with(&self, params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         log_capture::fail_on_protocol_violation();
-        let RunParams { setup, nodes, quality, .. } = params;
+        let RunParams { mut setup, nodes, quality, .. } = params;
         let servers = setup.servers;
         // Only there does a member have time to heal before the next one fails.
-        let setup = Setup { divergence_percent: if self.profile == Profile::Rolling { 50 } else { 0 }, ..setup };
+        setup.divergence_percent = if self.profile == Profile::Rolling { 50 } else { 0 };
+        setup.damaged = plan.faults.iter().find_map(|planned| match planned.fault {
+            Fault::Damage { node, .. } => Some(node),
+            _ => None,
+        });
+        setup.may_fail = plan.faults.iter().any(|planned| planned.fault.harms_disk());
+        if seed.is_multiple_of(3) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
+            // Authorization of the operator's requests is not under test.
+            setup.deployment.set("skipACL=yes");
+            setup.transfer_percent = 3;
+        }
         if self.profile == Profile::Wipes {
             let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
             let verdict = world.run(&mut LineageChecker::new(servers), BOUND);
@@ -317,7 +332,7 @@ pub(super) fn check_end(world: &World<Process>, judge: &mut EnsembleChecker, ser
     let mut first = None;
     for node in 0..servers {
         let server = world.node(node).and_then(Process::server).ok_or("a server is not running at the end")?;
-        let held = server.inspect(|tree, _| {
+        let held = server.inspect(|tree| {
             tree.check();
             tree_contents(node, tree)
         });

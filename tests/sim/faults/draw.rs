@@ -38,9 +38,12 @@ enum Kind {
     FullDisk,
     WallJump,
     Drift,
+    Stall,
+    Stop,
+    NoDns,
 }
 
-const KINDS: [Kind; 12] = [
+const KINDS: [Kind; 15] = [
     Kind::Crash,
     Kind::Pause,
     Kind::OneWay,
@@ -53,24 +56,40 @@ const KINDS: [Kind; 12] = [
     Kind::FullDisk,
     Kind::WallJump,
     Kind::Drift,
+    Kind::Stall,
+    Kind::Stop,
+    Kind::NoDns,
 ];
 
+/// The threads that can stall. An executor is named after its roles.
+const THREADS: [&str; 6] = ["replica", "replica", "link", "log", "serve", "heartbeat"];
+
 /// Returns the relative frequency of each kind in a profile, in the order of [`KINDS`].
-fn weights(profile: Profile) -> [u32; 12] {
+fn weights(profile: Profile) -> [u32; 15] {
     match profile {
         Profile::Calm
         | Profile::Elections
         | Profile::Failovers
         | Profile::Isolation
         | Profile::Wipes
-        | Profile::Rolling => [0; 12],
-        Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0],
-        Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0],
-        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 4, 4, 2, 0, 0],
-        Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5],
-        Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0],
-        Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2],
+        | Profile::Rolling => [0; 15],
+        Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0, 1, 4, 0],
+        Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 2],
+        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 4, 4, 2, 0, 0, 0, 1, 0],
+        Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5, 6, 1, 0],
+        Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0, 1, 2, 1],
+        Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2, 4, 3, 1],
     }
+}
+
+/// Sets a random subset of `weights` to zero in half of the runs, but never all of them. A uniform mix hides bugs that
+/// need many events of a few kinds.
+pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
+    if random.chance(50) {
+        let kept = random.weighted(&weights);
+        (0..N).filter(|&kind| kind != kept && random.chance(50)).for_each(|kind| weights[kind] = 0);
+    }
+    weights
 }
 
 impl FaultPlan {
@@ -92,6 +111,7 @@ impl FaultPlan {
         if weights.iter().sum::<u32>() == 0 {
             return Self { faults: Vec::new(), quiet_from: shape.span };
         }
+        let weights = some_of(weights, random);
         let count = 1 + random.below(shape.faults_max);
         let mut wipes = shape.wipes_max;
         let mut faults = Vec::new();
@@ -124,6 +144,9 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
         Kind::Crash if anyone < shape.servers => crash(random, anyone, wipes),
         Kind::Crash => Fault::Crash { node: anyone, how: Crash::Process, when: CrashPoint::Now },
         Kind::Pause => Fault::Pause { node: anyone },
+        Kind::Stall => Fault::Stall { node: server, role: random.pick(&THREADS) },
+        Kind::Stop => Fault::Stop { node: server },
+        Kind::NoDns => Fault::NoDns { node: server },
         Kind::OneWay => {
             let (from, to) = sets(random, shape.nodes);
             Fault::OneWay { from, to }

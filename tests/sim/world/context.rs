@@ -12,6 +12,7 @@ pub(super) enum Output<N: Node> {
     Timer { delay: Micros, token: u64 },
     Datagram { to: NodeId, message: N::Datagram },
     Listen { port: u16 },
+    StopListening { port: u16 },
     Dial { conn: StreamId, to: NodeId, port: u16, timeout: Micros },
     Send { conn: StreamId, bytes: Vec<u8> },
     Close { conn: StreamId },
@@ -77,6 +78,11 @@ impl<N: Node> Context<'_, N> {
     /// Starts to accept connections on `port`.
     pub fn listen(&mut self, port: u16) {
         self.outputs.push(Output::Listen { port });
+    }
+
+    /// Refuses further connections on `port`.
+    pub fn stop_listening(&mut self, port: u16) {
+        self.outputs.push(Output::StopListening { port });
     }
 
     /// Starts to connect. `Opened` or `Closed` follows within `timeout`.

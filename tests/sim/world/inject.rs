@@ -6,11 +6,23 @@ use storage::MemDisk;
 use storage::mem::Call;
 use support::random::Random;
 
-use super::{CheckerInput, Node, NodeId, World};
+use super::{CheckerInput, Machine, Node, NodeId, World};
 use crate::disk::SimDisk;
 use crate::faults::{Crash, CrashPoint, Fault};
 use crate::schedule::SECOND;
 use crate::trace::Detail;
+
+impl<N: Node> Machine<N> {
+    /// Gives the machine a disk with other contents, and with the same faults.
+    fn replace_disk(&mut self, mem: MemDisk, random: &mut Random) {
+        if self.full > 0 {
+            mem.set_free(Some(0));
+        }
+        let slowness = self.disk.slowness();
+        self.disk = SimDisk::new(mem, Random::new(random.bits()));
+        self.disk.set_slowness(slowness);
+    }
+}
 
 impl<N: Node> World<N> {
     pub(super) fn fault_begins(&mut self, index: usize) {
@@ -21,6 +33,20 @@ impl<N: Node> World<N> {
         match fault {
             Fault::Crash { node, when, .. } => self.plan_crash(index, node, when),
             Fault::Pause { node } => self.machines[node].paused += 1,
+            Fault::Stall { node, .. } | Fault::NoDns { node } => {
+                self.tell_process(node, &fault, true);
+                self.machines[node].faults.push(fault);
+            }
+            Fault::Stop { node } => self.tell_process(node, &fault, true),
+            Fault::Damage { node, damage } => {
+                let slot = &mut self.machines[node];
+                let files = damage.apply(slot.disk.mem());
+                if slot.node.is_none() {
+                    // Otherwise a power failure would restore the files, like a change that was never synced.
+                    slot.replace_disk(slot.disk.mem().copy(), &mut self.random);
+                }
+                self.trace.note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
+            }
             Fault::OneWay { from, to } => self.network.cut(from, to),
             Fault::Partition { one, other } => {
                 self.network.cut(one, other);
@@ -53,6 +79,11 @@ impl<N: Node> World<N> {
         match fault {
             Fault::Crash { node, .. } => self.crash_ends(index, node),
             Fault::Pause { node } => self.pause_ends(node),
+            Fault::Stall { node, .. } | Fault::NoDns { node } => {
+                let faults = &mut self.machines[node].faults;
+                faults.remove(faults.iter().position(|active| *active == fault).expect("the fault has begun"));
+                self.tell_process(node, &fault, false);
+            }
             Fault::OneWay { from, to } => self.network.heal(from, to),
             Fault::Partition { one, other } => {
                 self.network.heal(one, other);
@@ -60,7 +91,7 @@ impl<N: Node> World<N> {
             }
             Fault::Loss { .. } => self.network.set_extra_loss(0),
             Fault::SlowLink { from, to, .. } => self.network.set_extra(from, to, 0),
-            Fault::Break { .. } => {}
+            Fault::Break { .. } | Fault::Stop { .. } | Fault::Damage { .. } => {}
             Fault::SlowDisk { node, .. } => self.machines[node].disk.set_slowness(1),
             Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => {
                 self.machines[node].disk.mem().clear_faults()
@@ -76,6 +107,12 @@ impl<N: Node> World<N> {
             Fault::Drift { node, .. } => self.machines[node].clock.set_drift(now, 0),
         }
         self.streams.resume();
+    }
+
+    pub(super) fn tell_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
+        self.in_context(node, |process, _, context| {
+            process.iter_mut().for_each(|it| it.on_fault(fault, begins, context))
+        });
     }
 
     fn plan_crash(&mut self, index: usize, node: NodeId, when: CrashPoint) {
@@ -125,12 +162,7 @@ impl<N: Node> World<N> {
             Crash::Power => slot.disk.mem().crash_by(self.random.bits()),
             Crash::Wiped => MemDisk::new(),
         };
-        if slot.full > 0 {
-            mem.set_free(Some(0));
-        }
-        let slowness = slot.disk.slowness();
-        slot.disk = SimDisk::new(mem, Random::new(self.random.bits()));
-        slot.disk.set_slowness(slowness);
+        slot.replace_disk(mem, &mut self.random);
         if how != Crash::Process {
             slot.clock.reboot(now, self.random.bits() % SECOND);
         }

@@ -1,15 +1,13 @@
 //! What the scrubber shares with other roles: its metrics, its requests for snapshots, and the damaged snapshots that
 //! the replica must set aside.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
 
 use ids::Zxid;
+use storage::disk::{Disk, Metadata};
 
 use crate::metrics::families::line;
 use crate::metrics::{Counter, Metrics};
@@ -56,20 +54,17 @@ impl Scrubbing {
 pub struct SnapshotFile {
     /// The file's path.
     pub path: PathBuf,
-    inode: u64,
-    /// Distinguishes files that had the same inode, if the file system records it.
-    created: Option<SystemTime>,
+    metadata: Metadata,
 }
 
 impl SnapshotFile {
-    /// Identifies the file at `path`. It blocks.
-    pub fn at(path: PathBuf) -> io::Result<SnapshotFile> {
-        let metadata = fs::metadata(&path)?;
-        Ok(SnapshotFile { path, inode: metadata.ino(), created: metadata.created().ok() })
+    /// Identifies the file at `path`.
+    pub async fn at(disk: &impl Disk, path: PathBuf) -> io::Result<SnapshotFile> {
+        Ok(SnapshotFile { metadata: disk.metadata_async(&path).await?, path })
     }
 
-    /// Returns whether the file still has its name. It blocks.
-    pub fn is_in_place(&self) -> bool {
-        SnapshotFile::at(self.path.clone()).is_ok_and(|current| current == *self)
+    /// Returns whether the file still has its name.
+    pub async fn is_in_place(&self, disk: &impl Disk) -> bool {
+        disk.metadata_async(&self.path).await.is_ok_and(|metadata| metadata == self.metadata)
     }
 }

@@ -80,7 +80,7 @@ pub struct TurnTimes {
 impl TurnTimes {
     /// Ends the turn that began at `began`, and whose work `work` measures.
     pub fn end_turn(&self, cause: Cause, began: Instant, work: Slice) -> Turn {
-        let took = began.elapsed();
+        let took = runtime::since(began);
         self.total.update(|total| total + took);
         Turn { cause, began, took, work: work.units() }
     }

@@ -91,7 +91,7 @@ impl DirAdvice<'_> {
     /// that it has acknowledged.
     pub fn on_damage(self) -> String {
         let repair = self.repair_command();
-        if damage::can_heal(self.config, self.paths) {
+        if damage::can_heal(&storage::OsDisk::new(), self.config, self.paths) {
             return format!(
                 "Recommended: start this member, which then fetches its state from the others; only if their data is lost \
                  too, repair it: {repair}"

@@ -13,7 +13,7 @@ use std::time::UNIX_EPOCH;
 
 use config::{Config, Membership};
 use ids::Zxid;
-use storage::OsDisk;
+use storage::Disk;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
 use zab::config::EnsembleConfig;
@@ -25,7 +25,7 @@ use crate::member_list;
 use crate::replica::member::config_in_tree;
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
-pub fn other_owner(disk: &OsDisk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
+pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
     let named = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()).map(|owner| owner.other_dir);
     let uses_the_log = |dir: &PathBuf| {
         let identity = Identity::peek(disk, &DataPaths::within(dir, dir).identity());
@@ -48,34 +48,36 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 }
 
 /// Returns whether the data directory was copied since a server last started in it.
-pub fn is_copied(paths: &DataPaths) -> bool {
+pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
     let path = paths.stamp();
-    let recorded = fs::read_to_string(&path).ok().filter(|text| text.ends_with('\n'));
-    recorded.zip(creation_time(&path)).is_some_and(|(recorded, actual)| recorded != actual)
+    let recorded = disk.read_text(&path).ok().filter(|text| text.ends_with(b"\n"));
+    recorded.zip(creation_time(disk, &path)).is_some_and(|(recorded, actual)| recorded != actual.as_bytes())
 }
 
 /// Writes the stamp's own creation time into it, which a copy of the file does not keep.
-pub fn stamp(paths: &DataPaths) {
+pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
     let path = paths.stamp();
-    if creation_time(&path).is_some_and(|birth| fs::read_to_string(&path).is_ok_and(|recorded| recorded == birth)) {
-        return;
-    }
-    let write = || {
-        let file = fs::File::create(&path)?;
-        fs::write(&path, creation_time(&path).unwrap_or_default())?;
-        file.sync_all()
+    let is_recorded = |birth: &String| disk.read_text(&path).is_ok_and(|recorded| recorded == birth.as_bytes());
+    let write = async {
+        if !disk.exists(&path) {
+            disk.write_text(&path, "").await?;
+        }
+        match creation_time(disk, &path).filter(|birth| !is_recorded(birth)) {
+            Some(birth) => disk.write_text(&path, &birth).await,
+            None => Ok(()),
+        }
     };
     // A server must also start on a full disk. Without a stamp, a copy is simply checked as strictly as its original.
-    if let Err(error) = write() {
+    if let Err(error) = write.await {
         tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
     }
 }
 
 /// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
-fn creation_time(path: &Path) -> Option<String> {
-    let metadata = path.metadata().ok()?;
-    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Some(format!("{}\n", created.map_or(metadata.ino().into(), |time| time.as_nanos())))
+fn creation_time(disk: &impl Disk, path: &Path) -> Option<String> {
+    let metadata = disk.metadata(path).ok()?;
+    let created = metadata.created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Some(format!("{}\n", created.map_or(metadata.inode.into(), |time| time.as_nanos())))
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
@@ -107,20 +109,20 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 ///
 /// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take effect.
 /// So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
-pub fn members_to_dial(config: &Config, tree: &Tree) -> Option<String> {
-    members_in_tree_to_dial(config, tree).or_else(|| {
+pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
+    members_in_tree_to_dial(disk, config, tree).or_else(|| {
         // The tree has no list before the first snapshot or reconfiguration.
-        let (membership, stored) = (config.membership.as_ref()?, peek_members(&OsDisk::new(), &DataPaths::new(config)));
-        let stored =
-            member_list::unless_replaced(config, stored).filter(|list| list.member(membership.my_id).is_some())?;
+        let (membership, stored) = (config.membership.as_ref()?, peek_members(disk, &DataPaths::new(config)));
+        let stored = member_list::unless_replaced(disk, config, stored)
+            .filter(|list| list.member(membership.my_id).is_some())?;
         text_if_disjoint(membership, &stored)
     })
 }
 
-fn members_in_tree_to_dial(config: &Config, tree: &Tree) -> Option<String> {
+fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
     let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
     let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
     let paths = DataPaths::new(config);
-    let is_replaced = member_list::replaces(membership, &paths, stored.version()) && !is_copied(&paths);
+    let is_replaced = member_list::replaces(disk, membership, &paths, stored.version()) && !is_copied(disk, &paths);
     other_members(config, tree).filter(|_| is_adopted && !is_replaced && stored.member(membership.my_id).is_some())
 }

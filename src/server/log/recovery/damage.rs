@@ -2,7 +2,7 @@
 
 use config::Config;
 use rustix::io::Errno;
-use storage::{OpenError, OsDisk, SnapshotError};
+use storage::{Disk, OpenError, SnapshotError};
 
 use super::data_paths::DataPaths;
 use super::epochs;
@@ -38,11 +38,11 @@ fn describe_snapshots(error: &SnapshotError) -> Option<String> {
 }
 
 /// Returns whether other members have this server's data, and can elect a leader without it.
-pub fn can_heal(config: &Config, paths: &DataPaths) -> bool {
+pub fn can_heal(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
     let Some(membership) = &config.membership else { return false };
-    let members = member_list::in_effect(config, membership, peek_members(&OsDisk::new(), paths));
+    let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
     // Data that comes from a standalone server or a restore exists nowhere else until a leader has sent it to others.
-    let is_replicated = epochs::peek(&OsDisk::new(), paths)
-        .is_some_and(|epochs| epochs.current.to_u32() > 0 && epochs.seed().is_none());
+    let is_replicated =
+        epochs::peek(disk, paths).is_some_and(|epochs| epochs.current.to_u32() > 0 && epochs.seed().is_none());
     is_replicated && members.verifier().is_quorum(|sid| sid != membership.my_id)
 }

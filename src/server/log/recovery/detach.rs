@@ -21,6 +21,7 @@ use super::{
     copy, ends_before_snapshot, epochs, import, lock, open_unchanged, repair, restored, strategy, with_repair_advice,
 };
 use crate::error::RunError;
+use crate::host::OsHost;
 
 /// The state that a detached server starts with.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let (advice, known) = (DirAdvice { config, paths: &paths }, kept.identity.clone().unwrap_or_default());
     if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
         // In a copy of a running member, the log can be older than the record of its end.
-        if !copy::is_copied(&paths) {
+        if !copy::is_copied(&disk, &paths) {
             return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
         }
         tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
@@ -75,7 +76,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 /// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
 /// refuses to start if this command is interrupted.
 async fn load(disk: &OsDisk, advice: DirAdvice<'_>, kept: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
-    match open_unchanged(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
+    match open_unchanged::<OsHost>(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
         Ok((_, tree, _)) => Ok(tree),
         Err(error) if ends_before_snapshot(&error) => {
             repair::snapshot_of_copy(disk, advice, kept).await?.ok_or_else(|| with_repair_advice(error, advice))

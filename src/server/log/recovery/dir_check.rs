@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 
 use config::Config;
 use ids::{Sid, Zxid};
-use storage::{LogPresence, LogSummary, OsDisk, inspect};
+use storage::{Disk, LogPresence, LogSummary, OsDisk, inspect};
 
 use super::data_paths::{DataPaths, is_same_dir};
 use super::identity::{Identity, IdentityFile, LogId};
@@ -38,11 +38,11 @@ use super::{copy, epochs};
 use crate::error::RunError;
 
 /// The result of checking the directories.
-pub struct DirCheck {
+pub struct DirCheck<D: Disk = OsDisk> {
     /// The paths of the current generation.
     pub paths: DataPaths,
     /// The identity stored with the data.
-    pub kept: IdentityFile<OsDisk>,
+    pub kept: IdentityFile<D>,
     /// Whether there is neither data nor log.
     pub is_new: bool,
     /// The reason why a server must not start, if any.
@@ -80,7 +80,7 @@ pub enum DirMismatch {
 ///
 /// # Errors
 /// If they cannot be read.
-pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<DirCheck, RunError> {
+pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Result<DirCheck<D>, RunError> {
     let kept = IdentityFile::open(disk, first.identity()).await?;
     let remembered = epochs::open_register(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
     let paths = first.with_generation(remembered.and_then(|(_, record)| record).map_or(0, |record| record.generation));
@@ -92,7 +92,7 @@ pub async fn check(disk: &OsDisk, config: &Config, first: &DataPaths) -> Result<
 
 /// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
 /// opened, which would wipe the remains of a damaged end.
-pub async fn shortened_log(disk: &OsDisk, paths: &DataPaths, kept: &IdentityFile<OsDisk>) -> Option<(Zxid, Zxid)> {
+pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, kept: &IdentityFile<D>) -> Option<(Zxid, Zxid)> {
     let reached = kept.identity.as_ref()?.reached_as_member(paths.generation);
     let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else { return None };
     if newest.prev_seq >= reached.to_u64() {
@@ -103,14 +103,14 @@ pub async fn shortened_log(disk: &OsDisk, paths: &DataPaths, kept: &IdentityFile
     (ends < reached).then_some((ends, reached))
 }
 
-struct Search<'a> {
-    disk: &'a OsDisk,
+struct Search<'a, D> {
+    disk: &'a D,
     config: &'a Config,
     paths: &'a DataPaths,
     identity: Option<&'a Identity>,
 }
 
-impl Search<'_> {
+impl<D: Disk> Search<'_, D> {
     async fn mismatch(&self) -> Result<Option<DirMismatch>, RunError> {
         // Check this first, because the advice for the other mismatches moves the configured log.
         if self.has_data()
@@ -126,7 +126,7 @@ impl Search<'_> {
         // A member records a zxid only while it has epochs.
         let had_epochs =
             self.identity.is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
-        if had_epochs && me.is_some() && !self.paths.register().exists() {
+        if had_epochs && me.is_some() && !self.disk.exists(&self.paths.register()) {
             return Ok(Some(DirMismatch::EpochsGone));
         }
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
@@ -143,7 +143,7 @@ impl Search<'_> {
     }
 
     fn has_data(&self) -> bool {
-        self.identity.is_some_and(|identity| identity.log.is_some()) || has_data(self.paths)
+        self.identity.is_some_and(|identity| identity.log.is_some()) || has_data(self.disk, self.paths)
     }
 
     fn original(&self, log_dir: &Path) -> Option<PathBuf> {
@@ -151,7 +151,8 @@ impl Search<'_> {
     }
 
     fn has_snapshot(&self) -> bool {
-        std::fs::read_dir(self.paths.snapshots()).is_ok_and(|mut entries| entries.next().is_some())
+        // If the directory cannot be read, it may have one.
+        names_in(self.disk, &self.paths.snapshots()).map_or(true, |names| !names.is_empty())
     }
 
     async fn log(&self) -> Result<LogPresence, RunError> {
@@ -230,7 +231,8 @@ impl Search<'_> {
             }
         }
         // If the log's own directory exists, other generations are the leftovers of an interrupted transfer.
-        let has_own_dir = self.paths.log().is_dir() && self.identity.is_some_and(|identity| identity.member.is_some());
+        let has_own_dir =
+            self.disk.is_dir(&self.paths.log()) && self.identity.is_some_and(|identity| identity.member.is_some());
         Ok(if !has_own_dir && has_any_log(self.disk, self.paths).await? {
             DirMismatch::DifferentGeneration
         } else {
@@ -245,15 +247,16 @@ impl Search<'_> {
         let log_is_with_data =
             !has_log && self.paths.has_separate_log_dir() && has_any_log(self.disk, &swapped).await?;
         if !has_log && !log_is_with_data {
-            let is_data_there = self.paths.has_separate_log_dir() && has_data(&swapped);
+            let is_data_there = self.paths.has_separate_log_dir() && has_data(self.disk, &swapped);
             return Ok(is_data_there.then(|| self.elsewhere(&local.data_log_dir, &local.data_log_dir)));
         }
         let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
         let owner = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
         let last = owner.identity.map(|owner| owner.other_dir).filter(|dir| !dir.as_os_str().is_empty());
         let others = last.as_deref().into_iter().chain([&*local.data_log_dir]);
-        let found =
-            others.filter(|dir| !is_same_dir(dir, &local.data_dir)).find(|dir| has_data(&DataPaths::within(dir, dir)));
+        let found = others
+            .filter(|dir| !is_same_dir(dir, &local.data_dir))
+            .find(|dir| has_data(self.disk, &DataPaths::within(dir, dir)));
         Ok(Some(match found {
             Some(data_dir) => self.elsewhere(data_dir, log_dir),
             None if log_is_with_data => self.elsewhere(log_dir, log_dir),
@@ -266,20 +269,30 @@ impl Search<'_> {
     }
 }
 
-fn has_data(paths: &DataPaths) -> bool {
-    [paths.register(), paths.snapshots()].iter().any(|path| path.exists())
+fn has_data(disk: &impl Disk, paths: &DataPaths) -> bool {
+    [paths.register(), paths.snapshots()].iter().any(|path| disk.exists(path))
 }
 
-async fn inspect_log(disk: &OsDisk, paths: &DataPaths) -> Result<LogPresence, RunError> {
+async fn inspect_log(disk: &impl Disk, paths: &DataPaths) -> Result<LogPresence, RunError> {
     let dir = paths.log();
     let fail = |error| RunError::DataDirectory(format!("cannot read the log in {}: {error}", dir.display()).into());
     inspect::inspect(disk, &dir).await.map_err(fail)
 }
 
+/// Returns the names in a directory, or none if it does not exist.
+fn names_in(disk: &impl Disk, dir: &Path) -> Result<Vec<String>, RunError> {
+    match disk.names(dir) {
+        Err(_) if !disk.is_dir(dir) => Ok(Vec::new()),
+        names => {
+            names.map_err(|error| RunError::DataDirectory(format!("cannot list {}: {error}", dir.display()).into()))
+        }
+    }
+}
+
 /// Returns whether a log of any generation exists.
-async fn has_any_log(disk: &OsDisk, paths: &DataPaths) -> Result<bool, RunError> {
-    let entries = std::fs::read_dir(&paths.log_base).into_iter().flatten().flatten();
-    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.strip_prefix("history-")?.parse().ok());
+async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunError> {
+    let entries = names_in(disk, &paths.log_base)?;
+    let numbers = entries.iter().filter_map(|name| name.strip_prefix("history-")?.parse().ok());
     for generation in numbers.chain([0]) {
         if matches!(inspect_log(disk, &paths.with_generation(generation)).await?, LogPresence::Log(_)) {
             return Ok(true);
@@ -292,7 +305,7 @@ async fn has_any_log(disk: &OsDisk, paths: &DataPaths) -> Result<bool, RunError>
 ///
 /// # Errors
 /// If the log cannot be read.
-pub async fn log_id(disk: &OsDisk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
+pub async fn log_id(disk: &impl Disk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
     let LogPresence::Log(Some(sign)) = inspect_log(disk, paths).await? else { return Ok(None) };
     Ok(Some(LogId { generation: paths.generation, salt: sign.salt }))
 }

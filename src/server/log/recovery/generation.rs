@@ -79,7 +79,7 @@ where
 {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
     let StoreOptions { tree: options, seed, threads, .. } = *recipe;
-    let began = Instant::now();
+    let began = runtime::now();
     let snapshots = Snapshots::open(disk.clone(), &paths.snapshots()).await.map_err(|error| fail(error.into()))?;
     let loaded = snapshots
         .load(|reader| {
@@ -99,13 +99,17 @@ where
         }
         None => Tree::new(seed, options),
     };
-    let (snapshot_took, started) = (began.elapsed(), Instant::now());
+    let (snapshot_took, started) = (runtime::since(began), runtime::now());
     let (log, recovered, members) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
     if let Some(cut) = &recovered.cut {
         tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
     }
-    let cost =
-        RecoveryStats { took: began.elapsed(), snapshot_took, log_took: started.elapsed(), records: recovered.records };
+    let cost = RecoveryStats {
+        took: runtime::since(began),
+        snapshot_took,
+        log_took: runtime::since(started),
+        records: recovered.records,
+    };
     Ok((tree, log, cost, members))
 }
 
@@ -158,16 +162,16 @@ impl Progress {
     const EVERY: Duration = Duration::from_secs(2);
 
     fn new(what: &'static str) -> Progress {
-        let now = Instant::now();
+        let now = runtime::now();
         Progress { what, started: now, last_logged: now }
     }
 
     fn at(&mut self, done: u64, total: u64) {
-        if self.last_logged.elapsed() < Progress::EVERY || done == 0 {
+        if runtime::since(self.last_logged) < Progress::EVERY || done == 0 {
             return;
         }
-        self.last_logged = Instant::now();
-        let seconds = self.started.elapsed().as_secs_f64();
+        self.last_logged = runtime::now();
+        let seconds = runtime::since(self.started).as_secs_f64();
         let rate = done as f64 / seconds;
         let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;
         let percent = done.saturating_mul(100) / total.max(1);

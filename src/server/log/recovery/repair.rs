@@ -10,11 +10,11 @@
 //! - A standalone server never reuses a zxid: it continues in an unused epoch. In an ensemble, the next leader starts a
 //!   new epoch anyway.
 
-use std::{fmt, fs};
+use std::fmt;
 
 use config::Config;
 use ids::{Epoch, Zxid};
-use storage::{LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, inspect};
+use storage::{Disk, LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, inspect};
 use tree::tree::Tree;
 
 use super::advice::DirAdvice;
@@ -116,10 +116,10 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
 ///
 /// # Errors
 /// The snapshots cannot be read.
-pub(super) async fn snapshot_of_copy(
-    disk: &OsDisk,
+pub(super) async fn snapshot_of_copy<D: Disk>(
+    disk: &D,
     advice: DirAdvice<'_>,
-    kept: &IdentityFile<OsDisk>,
+    kept: &IdentityFile<D>,
 ) -> Result<Option<Tree>, RunError> {
     let dir = advice.paths.log();
     let Ok(LogPresence::Log(Some(sign))) = inspect::inspect(disk, &dir).await else { return Ok(None) };
@@ -133,24 +133,24 @@ pub(super) async fn snapshot_of_copy(
 ///
 /// # Errors
 /// The directories cannot be used.
-pub(super) async fn restart_log(
-    disk: &OsDisk,
+pub(super) async fn restart_log<D: Disk>(
+    disk: &D,
     advice: DirAdvice<'_>,
-    kept: &mut IdentityFile<OsDisk>,
+    kept: &mut IdentityFile<D>,
 ) -> Result<(), RunError> {
     DirRepair { disk, advice }.cut(kept, |_| false).await.map(drop)
 }
 
-struct DirRepair<'a> {
-    disk: &'a OsDisk,
+struct DirRepair<'a, D> {
+    disk: &'a D,
     advice: DirAdvice<'a>,
 }
 
-impl DirRepair<'_> {
+impl<D: Disk> DirRepair<'_, D> {
     /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
     async fn cut(
         &self,
-        kept: &mut IdentityFile<OsDisk>,
+        kept: &mut IdentityFile<D>,
         agree: impl FnOnce(&DataLoss) -> bool,
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
@@ -178,7 +178,7 @@ impl DirRepair<'_> {
         let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
         options.salt = dir_check::log_id(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
         // Each round after the first sets one segment aside.
-        let rounds_max = 1 + fs::read_dir(paths.log()).map_or(0, Iterator::count);
+        let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
         let mut rounds = 0;
         let repaired = loop {
             rounds += 1;
@@ -197,7 +197,7 @@ impl DirRepair<'_> {
 
     async fn accept(
         &self,
-        kept: &mut IdentityFile<OsDisk>,
+        kept: &mut IdentityFile<D>,
         loss: &DataLoss,
         last: Option<Zxid>,
         agree: impl FnOnce(&DataLoss) -> bool,
@@ -212,7 +212,7 @@ impl DirRepair<'_> {
     /// Updates the identity so that the next start accepts the remaining data as complete.
     ///
     /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
-    async fn accept_remaining_data(&self, kept: &mut IdentityFile<OsDisk>, last: Option<Zxid>) -> Result<(), RunError> {
+    async fn accept_remaining_data(&self, kept: &mut IdentityFile<D>, last: Option<Zxid>) -> Result<(), RunError> {
         let known = kept.identity.clone().unwrap_or_default();
         let skip_to =
             last.filter(|_| self.is_standalone()).map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
@@ -299,7 +299,7 @@ impl DirRepair<'_> {
 
     async fn load_newest_snapshot(&self) -> Result<Option<Tree>, RunError> {
         // `Snapshots::open` would create the directory.
-        if !self.advice.paths.snapshots().exists() {
+        if !self.disk.exists(&self.advice.paths.snapshots()) {
             return Ok(None);
         }
         let fail = |error: storage::SnapshotError| RunError::Recovery(error.into());

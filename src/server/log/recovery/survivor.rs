@@ -15,6 +15,7 @@ use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch};
 use super::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
 use crate::error::RunError;
+use crate::host::OsHost;
 use crate::log::member_store::MemberStore;
 use crate::member_list;
 use crate::replica::member::config_in_tree;
@@ -48,17 +49,17 @@ impl Survivor {
         if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
             return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
         }
-        let opened = open_unchanged(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
+        let opened = open_unchanged::<OsHost>(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
         let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));
         }
-        if let Some(members) = copy::members_to_dial(config, &tree) {
+        if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
             return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
         }
         let committed = if config.ensemble.reconfig_enabled { store.committed_members().await? } else { None };
-        let last = member_list::unless_replaced(config, config_in_tree(&tree));
-        let electorate = Electorate::new(member_list::in_effect(config, membership, committed), last);
+        let last = member_list::unless_replaced(&disk, config, config_in_tree(&tree));
+        let electorate = Electorate::new(member_list::in_effect(&disk, config, membership, committed), last);
         Ok(Survivor { last: tree.last_zxid(), nodes: tree.node_count(), electorate, store, _locks: locks })
     }
 

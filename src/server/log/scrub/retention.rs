@@ -3,14 +3,12 @@
 //! Invariant: a damaged snapshot is set aside only after a new one is durable. If a read error was temporary and the
 //! server crashes first, recovery still finds the file.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use runtime::blocking::ThreadPool;
-use runtime::file::unblock;
+use storage::Disk;
 use storage::scrub::verify_snapshot;
-use storage::{Disk, OsDisk};
 
 use crate::executor::shared::scrubbing::{Scrubbing, SnapshotFile};
 
@@ -18,8 +16,8 @@ use crate::executor::shared::scrubbing::{Scrubbing, SnapshotFile};
 const SET_ASIDE_NAME: &str = "damaged-snapshot";
 
 /// Returns the seq and path of each snapshot in `dir`, newest first.
-pub async fn list(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
-    let listed = OsDisk::new().list(dir).await;
+pub async fn list(disk: &impl Disk, dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let listed = disk.list(dir).await;
     let entries = listed.map_err(|error| io::Error::other(format!("cannot list {}: {error}", dir.display())))?;
     let snapshot = |name: &str| Some((storage::snapshot::seq_of(name)?, dir.join(name)));
     Ok(entries.iter().rev().filter_map(|entry| snapshot(&entry.name)).collect())
@@ -27,33 +25,34 @@ pub async fn list(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 /// Renames the snapshots that the scrubber has found damaged. Call it after a new snapshot was written, while no other
 /// is written or purged. A failure is logged, and retried after the next snapshot.
-pub async fn set_aside_damaged(scrubbing: &Scrubbing) {
+pub async fn set_aside_damaged(disk: &impl Disk, scrubbing: &Scrubbing) {
     let damaged = scrubbing.damaged_snapshots().clone();
     for file in damaged {
-        let moved = file.clone();
-        match unblock(move || set_aside(&moved)).await {
+        match set_aside(disk, &file).await {
             Ok(()) => scrubbing.damaged_snapshots().retain(|other| *other != file),
             Err(error) => tracing::warn!("cannot set the damaged snapshot {} aside: {error}", file.path.display()),
         }
     }
 }
 
-fn set_aside(file: &SnapshotFile) -> io::Result<()> {
+async fn set_aside(disk: &impl Disk, file: &SnapshotFile) -> io::Result<()> {
     // The new snapshot has replaced a damaged one with the same zxid.
-    let Some(dir) = file.path.parent().filter(|_| file.is_in_place()) else { return Ok(()) };
+    let is_in_place = file.is_in_place(disk).await;
+    let Some(dir) = file.path.parent().filter(|_| is_in_place) else { return Ok(()) };
     let target = dir.join(SET_ASIDE_NAME);
-    fs::rename(&file.path, &target)?;
+    disk.rename(&file.path, &target).await?;
     tracing::info!(from = %file.path.display(), to = %target.display(), "set a damaged snapshot aside");
-    File::open(dir)?.sync_all()
+    disk.sync_dir(dir).await
 }
 
 /// Returns whether an intact snapshot remains if only the newest `kept` in `dir` are retained. It reads them only if there
 /// are older ones, from which recovery may have started.
-pub async fn is_purge_safe(dir: &Path, kept: usize) -> bool {
-    let Ok(snapshots) = list(dir).await else { return false };
+pub async fn is_purge_safe(disk: &impl Disk, dir: &Path, kept: usize) -> bool {
+    let Ok(snapshots) = list(disk, dir).await else { return false };
     if snapshots.len() <= kept {
         return true;
     }
-    let verify = move || snapshots[..kept].iter().any(|(seq, path)| verify_snapshot(path, *seq, &mut |_| ()).is_ok());
+    let targets: Vec<_> = snapshots[..kept].iter().map(|(seq, path)| (*seq, disk.scrub_target(path))).collect();
+    let verify = move || targets.iter().any(|(seq, target)| verify_snapshot(target, *seq, &mut |_| ()).is_ok());
     ThreadPool::serial("scrub").run(verify).await.unwrap_or(false)
 }

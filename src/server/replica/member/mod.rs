@@ -35,7 +35,7 @@ mod transfer;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use codec::members::read_config;
@@ -484,7 +484,7 @@ impl Replica {
         member.opens_at = None;
         member.is_paused = std::mem::take(&mut member.opens_paused);
         member.served_epoch = member.peer.epochs().current;
-        let now = Now { wall: member.wall, monotonic: member.clock_read_at, instant: Instant::now() };
+        let now = Now { wall: member.wall, monotonic: member.clock_read_at, instant: runtime::now() };
         let mode = match member.standing {
             ServingState::Idle | ServingState::HandingOver => return,
             ServingState::Leading { epoch } => {
@@ -514,6 +514,7 @@ impl Replica {
     }
 
     fn post_to_all_cores(&self, message: impl Fn() -> ToServe) {
+        crate::monitor::notify(|monitor| monitor.on_broadcast(&message()));
         self.serve.iter().for_each(|core| core.post(message()));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no method waits. Bytes that the client does not accept immediately are sent by a separate task.
 //!
-//! Receiving is not part of the interface: the reader task passes received bytes to the frontend. The simulator has its own
+//! Receiving is not part of the interface: the reader task passes received bytes to the frontend. Unit tests have their own
 //! implementation.
 
 use std::cell::RefMut;

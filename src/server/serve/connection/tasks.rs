@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use config::{Config, LocalSettings};
 use futures_lite::StreamExt as _;
@@ -411,14 +411,14 @@ async fn listen_at(
         backlog: i32::try_from(accept_queue(local)).unwrap_or(i32::MAX),
         connection: ConnectionOptions { keepalive: local.client_tcp_keep_alive },
     };
-    let give_up = Instant::now() + BIND_RETRY_TIMEOUT;
+    let give_up = runtime::now() + BIND_RETRY_TIMEOUT;
     let bound = loop {
         let bound = match &at[..] {
             [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
             at => Listener::bind_each(at, &options, pool),
         };
         match bound {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < give_up => {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < give_up => {
                 sleep(BIND_RETRY_PAUSE).await;
             }
             bound => break bound,

@@ -10,7 +10,6 @@
 use std::collections::HashMap;
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
 
 use tls::expiry::{self, Certificate};
 
@@ -69,7 +68,7 @@ static WINDOW: Mutex<Window> = Mutex::new(Window::new());
 
 /// Builds the groups from `mntr`'s gauge lines, in their order, and from merged metrics.
 pub fn groups(gauges: &str, metrics: &Metrics) -> Vec<Group> {
-    let recent = WINDOW.lock().unwrap_or_else(PoisonError::into_inner).recent(metrics, Instant::now());
+    let recent = WINDOW.lock().unwrap_or_else(PoisonError::into_inner).recent(metrics, runtime::now());
     let (mut all, mut places): (Vec<Group>, HashMap<String, usize>) = Default::default();
     let mut add = |name: &str, kind, samples: Vec<Sample>| {
         let place = places.len();

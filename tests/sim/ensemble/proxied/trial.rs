@@ -64,7 +64,8 @@ impl ProxyTrial {
         let (setup, settings) = (&mut params.setup, &mut proxies.settings);
         if self.is_seamless() {
             // The shortest session timeout for which the default settings are made.
-            (setup.session_timeout_min_ms, setup.first_counter) = (4000, 0);
+            setup.session_timeout_min_ms = 4000;
+            setup.deployment.set("testingonly.initialZxid=0");
         } else {
             setup.session_timeout_min_ms = setup.session_timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
             (settings.check_interval_ms, settings.check_timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
@@ -83,6 +84,7 @@ impl ProxyTrial {
             }
             _ => {}
         }
+        setup.deployment.limits.result_buffer_bytes_max = proxies.ring_bytes;
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)

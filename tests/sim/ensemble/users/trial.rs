@@ -55,8 +55,7 @@ impl Trial for RecipeTrial {
         let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
         let verdict = world.run(&mut judge, BOUND).and_then(|()| {
             // The server with the highest zxid has every acknowledged write.
-            let trees =
-                (0..servers).filter_map(|node| world.node(node)?.server()?.inspect(|tree, _| recipe_state(tree)));
+            let trees = (0..servers).filter_map(|node| world.node(node)?.server()?.inspect(recipe_state));
             let (_, counted, left) = trees.max().ok_or("no server has a tree at the end")?;
             judge.finish(counted, left)
         });

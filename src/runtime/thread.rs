@@ -1,0 +1,63 @@
+//! Starts a thread with an executor of its own.
+
+use std::{io, process, thread};
+
+use futures_channel::oneshot;
+
+use crate::{Executor, environment};
+
+/// The exit code after a panic on an executor's thread. It is the same as for a panic on the main thread.
+const PANIC_EXIT: i32 = 101;
+/// The kernel's limit for the name of a thread.
+const NAME_LEN_MAX: usize = 15;
+
+/// Starts a thread that runs the future from `main` on the executor from `create`. The returned future completes with
+/// the result of either, once that executor has ended. A simulated machine provides its own executor instead.
+///
+/// A panic on the thread exits the process, because other threads would wait for it forever.
+///
+/// # Errors
+/// The operating system refuses to start a thread.
+pub fn start_executor<C, M, F, E>(name: &str, create: C, main: M) -> io::Result<ExecutorThread<E>>
+where
+    C: FnOnce() -> Result<Executor, E> + Send + 'static,
+    M: FnOnce() -> F + Send + 'static,
+    F: Future<Output = Result<(), E>> + 'static,
+    E: Send + 'static,
+{
+    let (sender, result) = oneshot::channel();
+    if let Some(environment) = environment::current() {
+        environment.start_executor(name, Box::pin(async move { drop(sender.send(main().await)) }));
+    } else {
+        thread::Builder::new().name(name.chars().take(NAME_LEN_MAX).collect()).spawn(move || {
+            let _guard = ExitOnPanic;
+            drop(sender.send(create().and_then(|executor| executor.run(main()))));
+        })?;
+    }
+    Ok(ExecutorThread(result))
+}
+
+/// A thread that [`start_executor`] has started. Dropping this lets it run on.
+#[derive(Debug)]
+pub struct ExecutorThread<E>(oneshot::Receiver<Result<(), E>>);
+
+impl<E> ExecutorThread<E> {
+    /// Waits until the executor has ended, and returns its result.
+    pub async fn join(self) -> Result<(), E> {
+        match self.0.await {
+            Ok(result) => result,
+            // The thread has panicked, and is about to exit the process.
+            Err(oneshot::Canceled) => std::future::pending().await,
+        }
+    }
+}
+
+struct ExitOnPanic;
+
+impl Drop for ExitOnPanic {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            process::exit(PANIC_EXIT);
+        }
+    }
+}

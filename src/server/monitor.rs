@@ -1,0 +1,52 @@
+//! Lets the simulator's checks see what a server decides. A real server has no monitor.
+//!
+//! A monitor belongs to a thread, as a simulated [environment](runtime::environment) does.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use tree::tree::Tree;
+use tree::txn::Txn;
+use zab::outbox::Epochs;
+
+use crate::executor::turn::Roles;
+use crate::mailbox::messages::{ToLog, ToReplica, ToServe};
+
+/// Observes one server. All methods but [`on_turn`](Monitor::on_turn) may be called while a role is borrowed.
+pub trait Monitor {
+    /// The server has recovered `generation` of its state. If that `is_damaged`, the tree is empty.
+    fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool);
+    /// The replica receives a message from a frontend.
+    fn on_request(&self, message: &ToReplica);
+    /// The frontend with index `core` receives a message from the replica.
+    fn on_reply(&self, core: u16, message: &ToServe);
+    /// A frontend has applied a transaction to its tree.
+    fn on_applied(&self, txn: &Txn, tree: &Tree);
+    /// A standalone replica appends a transaction to its log.
+    fn on_appended(&self, txn: &Txn);
+    /// The replica sends an entry or a command to the log.
+    fn on_log_command(&self, command: &ToLog);
+    /// The replica announces a transaction to the frontends.
+    fn on_announced(&self, txn: &Txn);
+    /// The replica tells all frontends whether to serve clients.
+    fn on_broadcast(&self, message: &ToServe);
+    /// The replica replaces its tree with `tree`.
+    fn on_tree_replaced(&self, tree: &Tree);
+    /// An executor has ended a turn of this many units of work.
+    fn on_turn(&self, roles: &Roles, work: u64);
+}
+
+thread_local! {
+    static MONITOR: RefCell<Option<Rc<dyn Monitor>>> = const { RefCell::new(None) };
+}
+
+/// Sets or removes the monitor of the executors that run on this thread.
+pub fn set(monitor: Option<Rc<dyn Monitor>>) {
+    MONITOR.set(monitor);
+}
+
+/// Calls `report` if there is a monitor.
+#[inline]
+pub(crate) fn notify(report: impl FnOnce(&dyn Monitor)) {
+    MONITOR.with_borrow(|monitor| monitor.as_deref().map(report));
+}

@@ -1,0 +1,109 @@
+//! Starts the executors of a plan, and waits for them to end. The binary and the simulator both start a server here.
+
+use std::rc::Rc;
+
+use futures_channel::oneshot;
+use output::cause::with_cause;
+use runtime::{Driver, Executor, ExecutorThread};
+use tuning::Plan;
+
+use super::dump::ThreadDump;
+use crate::error::RunError;
+use crate::executor::wiring::{self, Wiring};
+use crate::executor::{ExecutorContext, run_executor};
+use crate::host::Host;
+use crate::link::{LinkSettings, heartbeat};
+use crate::process::signals::{Stop, StopReason};
+
+/// Starts each executor of the plan on its own thread, and the heartbeat thread of a member. Returns when all have ended.
+///
+/// The calling thread runs none of them, so it keeps the process's CPU affinity even if they are pinned.
+///
+/// # Errors
+/// The server failed to start, or had to stop.
+pub async fn run_executors<H: Host>(plan: &Plan, context: ExecutorContext, dump: &ThreadDump) -> Result<(), RunError> {
+    let mut wirings = wiring::wire(plan);
+    let (running, finished) = oneshot::channel();
+    let heartbeat = wiring::wire_heartbeat(plan, &mut wirings).zip(context.link.clone());
+    let heartbeat =
+        heartbeat.map(|(wiring, link)| start_heartbeat(wiring, link, &context.stop, finished)).transpose()?;
+    let (mut threads, mut results) = (Vec::new(), Vec::new());
+    for (planned, wiring) in plan.executors.iter().zip(wirings) {
+        let (planned, context, dump, roles) = (planned.clone(), context.clone(), dump.clone(), roles(planned));
+        let (stop, name, driver) = (context.stop.clone(), roles.clone(), context.config.local.driver);
+        let main = move || run_executor::<H>(context, wiring, dump.register(roles));
+        match start(&name, &stop, move || create_executor(&planned, driver), main) {
+            Ok(thread) => threads.push(thread),
+            Err(error) => results.push(Err(error)),
+        }
+    }
+    for thread in threads {
+        results.push(thread.join().await);
+    }
+    drop(running);
+    if let Some(thread) = heartbeat {
+        results.push(thread.join().await);
+    }
+    finish(results)
+}
+
+/// Starts the heartbeat thread, which runs until the sender of `finished` is dropped. It is not pinned, so that a busy
+/// core cannot delay it, and it uses epoll, which needs no locked memory.
+fn start_heartbeat(
+    wiring: Wiring,
+    settings: LinkSettings,
+    stop: &Stop,
+    finished: oneshot::Receiver<()>,
+) -> Result<ExecutorThread<RunError>, RunError> {
+    let own_stop = stop.clone();
+    let main = move || async move {
+        let ends = wiring.connect(&Rc::default()).await.link.expect("the thread is wired like a link");
+        heartbeat::run(settings, ends, own_stop, async { _ = finished.await }).await;
+        Ok(())
+    };
+    start("heartbeat", stop, || Ok(Executor::new(Some(Driver::Epoll))?), main)
+}
+
+/// Starts an executor whose failure stops the others.
+fn start<F: Future<Output = Result<(), RunError>> + 'static>(
+    name: &str,
+    stop: &Stop,
+    create: impl FnOnce() -> Result<Executor, RunError> + Send + 'static,
+    main: impl FnOnce() -> F + Send + 'static,
+) -> Result<ExecutorThread<RunError>, RunError> {
+    let stop = stop.clone();
+    let stop_all = move |error: &RunError| _ = stop.set(StopReason::Fatal(with_cause(error)));
+    let (on_create_error, on_start_error) = (stop_all.clone(), stop_all.clone());
+    let create = move || create().inspect_err(on_create_error);
+    let started = runtime::start_executor(name, create, move || async move { main().await.inspect_err(stop_all) });
+    started.map_err(|source| RunError::Runtime(source.into())).inspect_err(on_start_error)
+}
+
+/// Creates an executor on this thread, and logs its driver.
+fn create_executor(planned: &tuning::Executor, driver: Option<Driver>) -> Result<Executor, RunError> {
+    let executor = Executor::planned(planned, driver).map_err(|error| match driver {
+        Some(_) => RunError::Runtime(format!("{error}; set ringkeeper.runtime=auto to use another driver").into()),
+        None => error.into(),
+    })?;
+    tracing::info!(roles = roles(planned), driver = %executor.driver(), reason = executor.reason(), "runtime chosen");
+    Ok(executor)
+}
+
+/// Combines the results of all executors. An executor that stopped because another failed returns `Fatal`, so other
+/// errors take precedence: they have the original cause.
+fn finish(results: Vec<Result<(), RunError>>) -> Result<(), RunError> {
+    let (fatal, others): (Vec<_>, Vec<_>) =
+        results.into_iter().filter_map(Result::err).partition(|error| matches!(error, RunError::Fatal(_)));
+    match others.into_iter().chain(fatal).next() {
+        Some(error) => Err(error),
+        None => {
+            tracing::info!("stopped");
+            Ok(())
+        }
+    }
+}
+
+fn roles(executor: &tuning::Executor) -> String {
+    let roles: Vec<&str> = executor.roles.iter().map(|role| role.name()).collect();
+    roles.join("+")
+}

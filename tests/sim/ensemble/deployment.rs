@@ -1,0 +1,133 @@
+//! How the servers of a run are deployed: their `zoo.cfg`, their layout and their limits, as the seed chooses them.
+//!
+//! Timeouts are short and limits are small, so that a run of a few seconds has many terms, segments and snapshots.
+
+use std::path::Path;
+
+use config::{Config, Define};
+use server::host::FixedLimits;
+use server::log::recovery::read_ahead::LoadThreads;
+use server::replica::member::ROLL_OVER_AT;
+use support::random::Random;
+use tuning::{Plan, PlanOptions};
+use zab::config::EnsembleConfig;
+
+use super::CLIENT_PORT;
+use crate::network::NodeId;
+use crate::stream::WINDOW;
+
+/// The values of `ringkeeper.layout`. A large host has the second by default.
+pub const LAYOUTS: [&str; 6] = [
+    "single",
+    "replica=0/link=1/log=2/serve=3",
+    "replica=0/link=1/log=2/serve=3-5",
+    "replica+link+log=0/serve=1",
+    "replica+serve=0/log=1/link=2",
+    "replica+link+serve=0/log+serve=1",
+];
+const LAYOUT_WEIGHTS: [u32; 6] = [8, 4, 3, 1, 1, 1];
+
+/// The settings that are the same in every run.
+const SETTINGS: &str = "\
+    tickTime=200\n\
+    initLimit=10\n\
+    syncLimit=5\n\
+    maxClientCnxns=0\n\
+    cnxTimeout=500\n\
+    fastleader.minNotificationInterval=100\n\
+    fastleader.maxNotificationInterval=1000\n\
+    nio.sessionlessCnxnTimeout=1000\n\
+    jute.maxbuffer.extrasize=1048576\n\
+    ringkeeper.heartbeatMs=50\n\
+    ringkeeper.suspectAfterMs=300\n\
+    ringkeeper.connectionMemoryMb=64\n";
+
+/// The deployment of all servers of a run.
+#[derive(Clone, Debug)]
+pub struct Deployment {
+    /// Whether the only server runs without a member list.
+    pub is_standalone: bool,
+    /// One of [`LAYOUTS`].
+    pub layout: &'static str,
+    /// The lines of `zoo.cfg` that depend on the seed. A later line overrides an earlier one.
+    pub settings: Vec<String>,
+    /// `jute.maxbuffer`.
+    pub request_len_max: usize,
+    /// The size of a log segment in KiB. It is below what `zoo.cfg` allows.
+    pub segment_kib: u32,
+    /// The limits that no setting changes.
+    pub limits: FixedLimits,
+    /// The size of a socket's send buffer. It is at least [`WINDOW`].
+    pub send_buffer_len: usize,
+}
+
+impl Deployment {
+    /// Draws a deployment.
+    pub fn draw(random: &mut Random) -> Deployment {
+        let segment_kib = 64 << random.below(3);
+        // Some runs let a leader sync only one learner at a time, so that observers must retry.
+        let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
+        // A value near the limit causes frequent handovers.
+        let first_counter = if random.chance(25) { ROLL_OVER_AT - 1 - random.below(300) as u32 } else { 0 };
+        let settings = vec![
+            format!("leader.maxTimeToWaitForEpoch={}", random.pick(&[300, 2000])),
+            format!("connectToLearnerMasterLimit={}", random.pick(&[3, 10])),
+            format!("leader.maxConcurrentSnapSyncs={snap_syncs}"),
+            format!("leader.maxConcurrentDiffSyncs={diff_syncs}"),
+            format!("observer.reconnectDelayMs={}", random.pick(&[0, 0, 100])),
+            format!("globalOutstandingLimit={}", random.pick(&[1000, 1000, 20, 3])),
+            format!("snapCount={}", random.pick(&[20, 60, 200, 1000])),
+            format!("testingonly.initialZxid={first_counter}"),
+            format!("ringkeeper.scrub.pauseMs={}", random.pick(&[0, 0, 300, 2000])),
+        ];
+        let limits = FixedLimits {
+            // Keep little history in memory, so that large values evict the rest.
+            history_bytes: segment_kib as usize * 1024 / 16,
+            // Even short logs are read in several parts.
+            log_part_bytes: segment_kib as usize * 1024 / 64,
+            election_settle_ms: 50 + random.below(100) as i64,
+            result_buffer_bytes_max: 0,
+            load_threads: LoadThreads::One,
+        };
+        let (layout, send_buffer_len) = (LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)], WINDOW * random.pick(&[1, 4, 16]));
+        Deployment {
+            is_standalone: false,
+            layout,
+            settings,
+            request_len_max: 12 << 10,
+            segment_kib,
+            limits,
+            send_buffer_len,
+        }
+    }
+
+    /// Adds a line to `zoo.cfg`.
+    pub fn set(&mut self, line: &str) {
+        self.settings.push(line.to_owned());
+    }
+
+    /// Loads the configuration of `node` with the real parser, and plans its threads.
+    ///
+    /// # Panics
+    /// If a real server could not start with it.
+    pub fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> (Config, Plan) {
+        let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n{SETTINGS}", data_dir.display());
+        text += &format!("standaloneEnabled={}\n", self.is_standalone);
+        let list = members.to_text();
+        let lines = list.lines().filter(|line| !line.starts_with("version=") && !self.is_standalone);
+        lines.chain(self.settings.iter().map(String::as_str)).for_each(|line| text.extend([line, "\n"]));
+        let defines = [Define::parse(&format!("jute.maxbuffer={}", self.request_len_max))];
+        let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &(node + 1).to_string(), &defines);
+        let mut config =
+            loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}")).config;
+        // A real server takes the version from the name of its dynamic configuration file.
+        config.membership.iter_mut().for_each(|membership| membership.version = members.version());
+        config.local.storage.segment_size_kib = self.segment_kib;
+        // A standalone server has no link role.
+        let links: &[&str] = if self.is_standalone { &["/link=1", "/link=2", "+link"] } else { &[] };
+        let layout = links.iter().fold(self.layout.to_owned(), |layout, link| layout.replace(link, ""));
+        let layout = layout.parse().expect("the layout is valid");
+        let options = PlanOptions { has_peers: config.membership.is_some(), layout, ..PlanOptions::default() };
+        (config, tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs"))
+    }
+}

@@ -1,0 +1,225 @@
+//! The machine on which a server runs: the [`Environment`] and the [`Host`] that replace the operating system.
+//!
+//! The server's code calls the machine while [`threads`] runs it. What it does to the outside is queued as [`Output`]s,
+//! which the [process](super::server) passes to the world at the end of the event.
+//!
+//! Invariant: time passes only between events, or through work. Each thread sees the time at which its step began, plus
+//! the cost of the [work](server::task::work) that it has counted since.
+
+pub mod sockets;
+pub mod threads;
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime};
+
+use config::ClientPort;
+use runtime::environment::{self, Environment, MainFuture, SimulatedListener, SimulatedStream};
+use server::host::{FixedLimits, Host};
+use server::task::work::Slice;
+use support::random::Random;
+use zab::config::EnsembleConfig;
+
+use super::operator::SharedOperator;
+use super::{Report, Setup, address_of, node_of};
+use crate::disk::SimDisk;
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros};
+use sockets::{SocketOp, Sockets};
+use threads::Submitted;
+
+/// The value of every machine's monotonic clock at its boot. Only differences between instants matter.
+static BOOT: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+thread_local! {
+    /// The machine whose code is running.
+    static CURRENT: RefCell<Option<Rc<Machine>>> = const { RefCell::new(None) };
+}
+
+/// Something that a server has done to the outside.
+pub enum Output {
+    /// An operation on a socket.
+    Socket(SocketOp),
+    /// A report to the checker.
+    Report(Report),
+    /// The start of a disk update that aimed crashes target.
+    CriticalUpdate,
+}
+
+/// A simulated machine with one server process.
+pub struct Machine {
+    /// The machine's node.
+    pub node: NodeId,
+    disk: SimDisk,
+    limits: FixedLimits,
+    operator: Option<SharedOperator>,
+    unit_cost: Micros,
+    /// The monotonic time at which the running step began, and the work since then.
+    step: Cell<(Micros, Slice)>,
+    /// The wall clock minus the monotonic clock.
+    wall_offset: Cell<i64>,
+    random: RefCell<Random>,
+    /// The number of faults that make name lookups fail.
+    pub dns_faults: Cell<i32>,
+    /// The state of all sockets.
+    pub sockets: RefCell<Sockets>,
+    submitted: RefCell<Vec<Submitted>>,
+    outputs: RefCell<Vec<Output>>,
+}
+
+impl Machine {
+    /// Creates the machine of `node`.
+    pub fn new(node: NodeId, setup: &Setup, disk: SimDisk, random: Random) -> Rc<Machine> {
+        Rc::new(Machine {
+            node,
+            disk,
+            limits: setup.deployment.limits,
+            operator: setup.operator.clone(),
+            unit_cost: setup.unit_cost,
+            step: Cell::new((0, Slice::begin())),
+            wall_offset: Cell::new(0),
+            random: RefCell::new(random),
+            dns_faults: Cell::new(0),
+            sockets: RefCell::new(Sockets::new(node, setup.deployment.send_buffer_len)),
+            submitted: RefCell::default(),
+            outputs: RefCell::default(),
+        })
+    }
+
+    /// Runs `act` on this machine instead of the real one.
+    pub fn enter<T>(self: &Rc<Self>, act: impl FnOnce() -> T) -> T {
+        CURRENT.set(Some(Rc::clone(self)));
+        let _leave = LeaveOnDrop;
+        environment::enter(Rc::clone(self) as Rc<dyn Environment>, act)
+    }
+
+    /// Drops the threads and calls that have not started.
+    pub fn discard_submitted(&self) {
+        drop(self.submitted.take());
+    }
+
+    /// Sets both clocks at the start of an event.
+    pub fn set_clocks(&self, steady: Micros, wall_ms: i64) {
+        self.wall_offset.set(wall_ms * MILLI as i64 - steady as i64);
+        self.begin_step(steady);
+    }
+
+    /// Queues an output.
+    pub fn output(&self, output: Output) {
+        self.outputs.borrow_mut().push(output);
+    }
+
+    /// Takes the queued outputs, in order.
+    pub fn take_outputs(&self) -> Vec<Output> {
+        self.outputs.take()
+    }
+
+    /// Returns a number below `bound`, from the seed.
+    pub fn random_below(&self, bound: usize) -> usize {
+        self.random.borrow_mut().below(bound)
+    }
+
+    fn begin_step(&self, at: Micros) {
+        self.step.set((at, Slice::begin()));
+    }
+
+    /// Returns the monotonic clock as the running thread sees it.
+    fn steady(&self) -> Micros {
+        let (began, work) = self.step.get();
+        began + work.units() * self.unit_cost
+    }
+}
+
+struct LeaveOnDrop;
+
+impl Drop for LeaveOnDrop {
+    fn drop(&mut self) {
+        CURRENT.set(None);
+        server::monitor::set(None);
+    }
+}
+
+/// Calls `act` with the machine whose code is running. Returns `None` if there is none, as after a crash.
+fn with_current<T>(act: impl FnOnce(&Machine) -> T) -> Option<T> {
+    CURRENT.with_borrow(|machine| machine.as_deref().map(act))
+}
+
+fn current<T>(act: impl FnOnce(&Machine) -> T) -> T {
+    with_current(act).expect("a server runs only on its machine")
+}
+
+/// Converts an instant to the monotonic clock of the world, rounding up.
+fn micros_of(instant: Instant) -> Micros {
+    instant.saturating_duration_since(*BOOT).as_nanos().div_ceil(1000) as Micros
+}
+
+impl Environment for Machine {
+    fn now(&self) -> Instant {
+        *BOOT + Duration::from_micros(self.steady())
+    }
+
+    fn booted(&self) -> Instant {
+        *BOOT
+    }
+
+    fn wall(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_micros(self.steady().saturating_add_signed(self.wall_offset.get()))
+    }
+
+    fn random_bits(&self) -> u64 {
+        self.random.borrow_mut().bits()
+    }
+
+    fn listen(&self, address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
+        sockets::listen(self, address)
+    }
+
+    fn connect(&self, address: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>> {
+        sockets::connect(self, address, timeout)
+    }
+
+    fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        let node = node_of(host).filter(|_| self.dns_faults.get() == 0);
+        Ok(vec![address_of(node.ok_or_else(|| io::Error::other("Temporary failure in name resolution"))?)])
+    }
+
+    fn start_executor(&self, name: &str, main: MainFuture) {
+        self.submitted.borrow_mut().push(Submitted::Executor(name.to_owned(), main));
+    }
+
+    fn run_blocking(&self, pool: &'static str, call: Box<dyn FnOnce()>) {
+        self.submitted.borrow_mut().push(Submitted::Call(pool, call));
+    }
+}
+
+/// The [`Host`] of the machine whose code is running.
+pub enum SimHost {}
+
+impl Host for SimHost {
+    type Disk = SimDisk;
+
+    fn disk() -> SimDisk {
+        current(|machine| machine.disk.clone())
+    }
+
+    /// The operator keeps the configuration files.
+    fn rewrite_config(file: &Path, list: &str, _client: ClientPort) -> io::Result<PathBuf> {
+        let list = EnsembleConfig::parse(list).expect("the server writes a valid list");
+        current(|machine| {
+            machine.operator.iter().for_each(|operator| operator.borrow_mut().on_saved(machine.node, &list))
+        });
+        Ok(file.to_owned())
+    }
+
+    fn cpus() -> tuning::Machine {
+        tuning::Machine::uniform(1)
+    }
+
+    fn limits() -> FixedLimits {
+        current(|machine| machine.limits)
+    }
+}

@@ -1,0 +1,284 @@
+//! The sockets of a simulated process: what a kernel keeps between the server's calls and the network's events.
+//!
+//! A socket buffers the bytes that have arrived until the server reads them. It accepts writes until its send buffer is
+//! full of bytes that have not arrived.
+//!
+//! A connection has no half-closed state: after either side has shut down one direction, both are closed.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use runtime::environment::{SimulatedListener, SimulatedStream};
+
+use super::{Machine, Output, current, with_current};
+use crate::ensemble::{address_of, node_at};
+use crate::network::NodeId;
+use crate::schedule::Micros;
+use crate::stream::CloseCause;
+
+/// The lowest port of the side that connects. The sockets of a run use the ports above it in turn.
+const DYNAMIC_PORT_MIN: u16 = 32_768;
+
+/// Identifies a socket within its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SocketId(u64);
+
+/// An operation that the network must execute.
+pub enum SocketOp {
+    /// Starts or stops accepting connections on a port.
+    Listen(u16, bool),
+    /// Connects to a port of a node, with a timeout.
+    Dial(SocketId, NodeId, u16, Micros),
+    /// Sends bytes.
+    Send(SocketId, Vec<u8>),
+    /// Closes the connection after the bytes that were sent.
+    Close(SocketId),
+    /// Resets the connection.
+    Abort(SocketId),
+}
+
+/// All sockets of a process.
+pub struct Sockets {
+    node: NodeId,
+    send_buffer_len: usize,
+    last_id: u64,
+    streams: BTreeMap<SocketId, Socket>,
+    listeners: BTreeMap<u16, Backlog>,
+}
+
+#[derive(Default)]
+struct Backlog {
+    sockets: VecDeque<SocketId>,
+    waker: Option<Waker>,
+}
+
+struct Socket {
+    local: SocketAddr,
+    peer: SocketAddr,
+    state: State,
+    received: VecDeque<u8>,
+    /// The bytes that were written and have not arrived.
+    unsent_len: usize,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Connecting,
+    Open,
+    /// This side has shut it down.
+    ShutDown,
+    /// The other side or the network has ended it.
+    Ended(CloseCause),
+}
+
+impl Socket {
+    fn set_state(&mut self, state: State) {
+        self.state = state;
+        [self.reader.take(), self.writer.take()].into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+impl Sockets {
+    pub(super) fn new(node: NodeId, send_buffer_len: usize) -> Sockets {
+        Sockets { node, send_buffer_len, last_id: 0, streams: BTreeMap::new(), listeners: BTreeMap::new() }
+    }
+
+    /// Queues a connection that has arrived at `port`. `number` tells it from the others of that node. Returns `None` if
+    /// the process does not listen there any more.
+    pub fn on_accepted(&mut self, from: NodeId, number: u64, port: u16) -> Option<SocketId> {
+        self.listeners.get(&port)?;
+        let id = self.add(port, SocketAddr::new(address_of(from), dynamic_port(number)), State::Open);
+        let backlog = self.listeners.get_mut(&port)?;
+        backlog.sockets.push_back(id);
+        backlog.waker.take().into_iter().for_each(Waker::wake);
+        Some(id)
+    }
+
+    /// Handles an outgoing connection that has been established.
+    pub fn on_opened(&mut self, id: SocketId) {
+        self.streams.get_mut(&id).into_iter().for_each(|socket| socket.set_state(State::Open));
+    }
+
+    /// Buffers bytes that have arrived.
+    pub fn on_bytes(&mut self, id: SocketId, bytes: &[u8]) {
+        let Some(socket) = self.streams.get_mut(&id) else { return };
+        socket.received.extend(bytes);
+        socket.reader.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Handles the end of a connection.
+    pub fn on_closed(&mut self, id: SocketId, why: CloseCause) {
+        self.streams.get_mut(&id).into_iter().for_each(|socket| socket.set_state(State::Ended(why)));
+    }
+
+    /// Updates the send buffers from the number of bytes that each socket has in flight.
+    pub fn on_progress(&mut self, unsent_len: impl Fn(SocketId) -> usize) {
+        for (id, socket) in self.streams.iter_mut().filter(|(_, socket)| socket.unsent_len > 0) {
+            socket.unsent_len = unsent_len(*id);
+            socket.writer.take_if(|_| socket.unsent_len < self.send_buffer_len).into_iter().for_each(Waker::wake);
+        }
+    }
+
+    fn add(&mut self, port: u16, peer: SocketAddr, state: State) -> SocketId {
+        self.last_id += 1;
+        let (id, local) = (SocketId(self.last_id), SocketAddr::new(address_of(self.node), port));
+        let socket =
+            Socket { local, peer, state, received: VecDeque::new(), unsent_len: 0, reader: None, writer: None };
+        self.streams.insert(id, socket);
+        id
+    }
+}
+
+fn dynamic_port(number: u64) -> u16 {
+    DYNAMIC_PORT_MIN + (number % u64::from(DYNAMIC_PORT_MIN)) as u16
+}
+
+fn error_of(why: CloseCause) -> io::Error {
+    io::Error::from(match why {
+        CloseCause::Eof => io::ErrorKind::BrokenPipe,
+        CloseCause::Reset => io::ErrorKind::ConnectionReset,
+        CloseCause::TimedOut => io::ErrorKind::TimedOut,
+        CloseCause::Refused => io::ErrorKind::ConnectionRefused,
+    })
+}
+
+pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
+    let listeners = &mut machine.sockets.borrow_mut().listeners;
+    if listeners.contains_key(&address.port()) {
+        return Err(io::ErrorKind::AddrInUse.into());
+    }
+    listeners.insert(address.port(), Backlog::default());
+    machine.output(Output::Socket(SocketOp::Listen(address.port(), true)));
+    Ok(Box::new(Listener(address)))
+}
+
+pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>> {
+    let node = node_at(to.ip()).filter(|&node| node != machine.node).ok_or(io::ErrorKind::HostUnreachable)?;
+    let sockets = &mut *machine.sockets.borrow_mut();
+    let id = sockets.add(dynamic_port(sockets.last_id), to, State::Connecting);
+    machine.output(Output::Socket(SocketOp::Dial(id, node, to.port(), timeout.as_micros() as Micros)));
+    Ok(Box::new(Stream(id)))
+}
+
+/// The server's handle to a listening socket.
+struct Listener(SocketAddr);
+
+impl SimulatedListener for Listener {
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Box<dyn SimulatedStream>> {
+        current(|machine| {
+            let sockets = &mut *machine.sockets.borrow_mut();
+            let backlog = sockets.listeners.get_mut(&self.0.port()).expect("it exists as long as its handle");
+            backlog.waker = backlog.sockets.is_empty().then(|| cx.waker().clone());
+            backlog.sockets.pop_front().map_or(Poll::Pending, |id| Poll::Ready(Box::new(Stream(id)) as _))
+        })
+    }
+
+    fn local_addr(&self) -> SocketAddr {
+        self.0
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        with_current(|machine| {
+            let sockets = &mut *machine.sockets.borrow_mut();
+            machine.output(Output::Socket(SocketOp::Listen(self.0.port(), false)));
+            for id in sockets.listeners.remove(&self.0.port()).into_iter().flat_map(|backlog| backlog.sockets) {
+                sockets.streams.remove(&id);
+                machine.output(Output::Socket(SocketOp::Abort(id)));
+            }
+        });
+    }
+}
+
+/// The server's handle to a connection.
+struct Stream(SocketId);
+
+impl Stream {
+    fn with<T>(&self, act: impl FnOnce(&mut Socket, &Machine, usize) -> T) -> T {
+        current(|machine| {
+            let sockets = &mut *machine.sockets.borrow_mut();
+            let socket = sockets.streams.get_mut(&self.0).expect("it exists as long as its handle");
+            act(socket, machine, sockets.send_buffer_len)
+        })
+    }
+}
+
+impl SimulatedStream for Stream {
+    fn poll_connected(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.with(|socket, _, _| match socket.state {
+            State::Connecting => {
+                socket.writer = Some(cx.waker().clone());
+                Poll::Pending
+            }
+            State::Open | State::ShutDown | State::Ended(CloseCause::Eof) => Poll::Ready(Ok(())),
+            State::Ended(why) => Poll::Ready(Err(error_of(why))),
+        })
+    }
+
+    fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.with(|socket, _, _| match socket.state {
+            _ if !socket.received.is_empty() => Poll::Ready(io::Read::read(&mut socket.received, buffer)),
+            State::Connecting | State::Open => {
+                socket.reader = Some(cx.waker().clone());
+                Poll::Pending
+            }
+            State::ShutDown | State::Ended(CloseCause::Eof) => Poll::Ready(Ok(0)),
+            State::Ended(why) => Poll::Ready(Err(error_of(why))),
+        })
+    }
+
+    fn poll_write(&self, waker: Option<&Waker>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        self.with(|socket, machine, send_buffer_len| match socket.state {
+            State::Connecting | State::ShutDown => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
+            State::Ended(why) => Poll::Ready(Err(error_of(why))),
+            State::Open if socket.unsent_len >= send_buffer_len => {
+                socket.writer = waker.cloned().or(socket.writer.take());
+                Poll::Pending
+            }
+            State::Open => {
+                let (mut bytes, room) = (Vec::new(), send_buffer_len - socket.unsent_len);
+                slices.iter().for_each(|slice| bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]));
+                let len = bytes.len();
+                socket.unsent_len += len;
+                machine.output(Output::Socket(SocketOp::Send(self.0, bytes)));
+                Poll::Ready(Ok(len))
+            }
+        })
+    }
+
+    fn shutdown(&self) {
+        with_current(|machine| {
+            let sockets = &mut *machine.sockets.borrow_mut();
+            if let Some(socket) = sockets.streams.get_mut(&self.0).filter(|socket| socket.state == State::Open) {
+                socket.set_state(State::ShutDown);
+                machine.output(Output::Socket(SocketOp::Close(self.0)));
+            }
+        });
+    }
+
+    fn local_addr(&self) -> SocketAddr {
+        self.with(|socket, _, _| socket.local)
+    }
+
+    fn peer_addr(&self) -> SocketAddr {
+        self.with(|socket, _, _| socket.peer)
+    }
+}
+
+impl Drop for Stream {
+    /// As in Linux, closing a socket with unread bytes resets the connection.
+    fn drop(&mut self) {
+        with_current(|machine| {
+            let socket = machine.sockets.borrow_mut().streams.remove(&self.0);
+            let is_graceful =
+                socket.is_some_and(|socket| socket.state != State::Connecting && socket.received.is_empty());
+            machine.output(Output::Socket(if is_graceful { SocketOp::Close(self.0) } else { SocketOp::Abort(self.0) }));
+        });
+    }
+}

@@ -1,0 +1,114 @@
+//! The threads of a simulated process: its executors, and the pools that run blocking calls.
+//!
+//! The seed decides which runnable executor takes the next step, so mailboxes between them see every interleaving of
+//! steps. An executor is busy for the time that its work costs, and events wait for it as they would in a kernel.
+//!
+//! Invariant: no executor's clock goes backwards, and none starts a step more than [`LEAD_MAX`] ahead of the world.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use runtime::environment::{MainFuture, SimulatedExecutor};
+
+use super::{Machine, micros_of};
+use crate::schedule::Micros;
+
+/// How far an executor may run ahead of the world's clock. Short work then needs no event of its own.
+const LEAD_MAX: Micros = 100;
+/// The cost of a step without counted work. It lets time pass while a task waits by yielding.
+const STEP_COST: Micros = 1;
+/// The longest time until a pool runs a call.
+const CALL_DELAY_MAX: usize = 500;
+
+/// What the server has started since the threads last looked.
+pub(super) enum Submitted {
+    Executor(String, MainFuture),
+    Call(&'static str, Box<dyn FnOnce()>),
+}
+
+/// All threads of a process.
+#[derive(Default)]
+pub struct Threads {
+    executors: Vec<Thread>,
+    /// The waiting calls of each pool, in order.
+    pools: BTreeMap<&'static str, VecDeque<Call>>,
+    /// The roles whose executors do not run, once for each fault.
+    stalled: Vec<&'static str>,
+}
+
+struct Thread {
+    name: String,
+    executor: SimulatedExecutor,
+    /// The time at which its last step ended.
+    clock: Micros,
+}
+
+struct Call {
+    due: Micros,
+    run: Box<dyn FnOnce()>,
+}
+
+impl Thread {
+    /// Returns when it can take its next step, unless something wakes it earlier.
+    fn next_step(&self, stalled: &[&str]) -> Option<Micros> {
+        if stalled.iter().any(|role| self.name.contains(role)) {
+            return None;
+        }
+        let wanted = if self.executor.is_woken() { 0 } else { micros_of(self.executor.next_deadline()?) };
+        let free = self.clock.saturating_sub(LEAD_MAX);
+        Some(if wanted <= self.clock { free } else { wanted })
+    }
+}
+
+impl Threads {
+    /// Runs everything that can run at the time `now`. Returns when something can run next. `machine` must be entered.
+    pub fn run(&mut self, machine: &Machine, now: Micros) -> Option<Micros> {
+        loop {
+            self.adopt(machine, now);
+            if let Some(call) = self.pools.values_mut().find_map(|calls| calls.pop_front_if(|call| call.due <= now)) {
+                machine.begin_step(now);
+                (call.run)();
+                continue;
+            }
+            let is_ready = |thread: &&mut Thread| thread.next_step(&self.stalled).is_some_and(|at| at <= now);
+            let mut ready: Vec<&mut Thread> = self.executors.iter_mut().filter(is_ready).collect();
+            if ready.is_empty() {
+                return self.next_wake_up(now);
+            }
+            let thread = ready.swap_remove(machine.random_below(ready.len()));
+            machine.begin_step(thread.clock.max(now));
+            thread.executor.step();
+            thread.clock = machine.steady() + STEP_COST;
+            self.executors.retain(|thread| !thread.executor.has_ended());
+        }
+    }
+
+    /// Stalls the executors whose name contains `role`, or ends such a stall.
+    pub fn set_stalled(&mut self, role: &'static str, is_stalled: bool) {
+        if is_stalled {
+            self.stalled.push(role);
+        } else if let Some(index) = self.stalled.iter().position(|other| *other == role) {
+            self.stalled.remove(index);
+        }
+    }
+
+    fn adopt(&mut self, machine: &Machine, now: Micros) {
+        for submitted in machine.submitted.take() {
+            match submitted {
+                Submitted::Executor(name, main) => {
+                    self.executors.push(Thread { name, executor: SimulatedExecutor::new(main), clock: now });
+                }
+                Submitted::Call(pool, run) => {
+                    let due = now + machine.random_below(CALL_DELAY_MAX) as Micros;
+                    self.pools.entry(pool).or_default().push_back(Call { due, run });
+                }
+            }
+        }
+    }
+
+    fn next_wake_up(&self, now: Micros) -> Option<Micros> {
+        // A busy executor continues when its work is done, and not as soon as it may, which would take more events.
+        let steps = self.executors.iter().filter_map(|thread| Some(thread.next_step(&self.stalled)?.max(thread.clock)));
+        let calls = self.pools.values().filter_map(|calls| Some(calls.front()?.due));
+        steps.chain(calls).min().map(|at| at.max(now + 1))
+    }
+}

@@ -1,0 +1,298 @@
+//! Turns what a server decides into reports for the checker, and checks each turn of its executors.
+//!
+//! Invariants: every tree of the server has the digest that the leader predicted for its zxid, and no turn does more than
+//! [`TURN_UNITS_MAX`] of work. No simulated request is large enough to need that.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use server::executor::turn::Roles;
+use server::mailbox::messages::{ConnId, Mode, ReplyTo, ToLog, ToReplica, ToServe};
+use server::monitor::Monitor;
+use server::replica::Replica;
+use server::replica::member::Member;
+use server::task::clock::Now;
+use server::task::work::SLICE_UNITS;
+use tree::tree::Tree;
+use tree::txn::Txn;
+use zab::outbox::Epochs;
+
+use super::machine::{Machine, Output};
+use super::operator::SharedOperator;
+use super::write_ids::WriteIds;
+use super::{Report, Setup, txn_summary};
+use crate::check::promises::DurableState;
+use crate::check::{self, CheckEvent, Zxid};
+
+/// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
+/// for commits, and one more for the last items of these slices.
+pub const TURN_UNITS_MAX: u64 = 6 * SLICE_UNITS;
+
+/// The monitor of one server process.
+pub struct ServerMonitor {
+    machine: Rc<Machine>,
+    operator: Option<SharedOperator>,
+    write_ids: WriteIds,
+    divergence_percent: usize,
+    is_standalone: bool,
+    may_be_damaged: bool,
+    state: RefCell<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The replica's tree, once it has had a turn.
+    tree: Option<Rc<RefCell<Tree>>>,
+    /// The last announced transaction, and the digest after it.
+    position: (Zxid, u64),
+    digests: BTreeMap<Zxid, u64>,
+    /// The requests to the replica that it has not answered.
+    asked: BTreeSet<Ticket>,
+    is_serving: bool,
+    /// Whether clients wait for the next leader. They see what is applied meanwhile, so it must be committed.
+    is_suspended: bool,
+    /// The last epoch that the member has asked its log to adopt.
+    epoch: u32,
+    /// The last epoch that this process led, and the last zxid that it proposed.
+    led: Option<(u32, Zxid)>,
+    /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
+    commands: Vec<LogCommand>,
+    divergence: Divergence,
+}
+
+/// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
+type Ticket = (u16, u32, u32, u32);
+
+fn ticket_of(core: u16, conn: ConnId, ticket: u32) -> Ticket {
+    (core, conn.slot, conn.generation, ticket)
+}
+
+enum LogCommand {
+    Entry(ids::Zxid, Bytes),
+    AdoptEpoch { epoch: u32, is_state_new: bool },
+    Truncate(Zxid),
+}
+
+/// The progress of healing, after the server has found damage or was told that its tree differs from a quorum's.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Divergence {
+    #[default]
+    None,
+    /// It happens once the server serves clients.
+    Planned,
+    Happened,
+    Healed,
+}
+
+impl ServerMonitor {
+    /// Creates the monitor of the server on `machine`.
+    pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
+        ServerMonitor {
+            is_standalone: setup.deployment.is_standalone,
+            may_be_damaged: setup.damaged == Some(machine.node),
+            machine,
+            operator: setup.operator.clone(),
+            write_ids: setup.write_ids.clone(),
+            divergence_percent: setup.divergence_percent,
+            state: RefCell::default(),
+        }
+    }
+
+    /// Returns the replica's tree, unless the server is still starting.
+    pub fn tree(&self) -> Option<Rc<RefCell<Tree>>> {
+        self.state.borrow().tree.clone()
+    }
+
+    /// Returns whether this process has replaced a tree that was wrong.
+    pub fn has_healed(&self) -> bool {
+        self.state.borrow().divergence == Divergence::Healed
+    }
+
+    fn report(&self, report: Report) {
+        self.machine.output(Output::Report(report));
+    }
+
+    fn summarize(&self, txn: &Txn, digest: u64) -> check::Txn {
+        txn_summary::summarize(txn, digest, &self.write_ids).unwrap_or_else(|problem| panic!("{problem}"))
+    }
+
+    fn report_proposal(&self, txn: &Txn, prev: &mut Zxid) {
+        let prev = std::mem::replace(prev, txn.zxid.to_u64());
+        self.report(Report::Proposed { txn: self.summarize(txn, txn.digest.unwrap_or(0)), prev });
+    }
+
+    fn report_log_commands(&self, state: &mut State, member: &Member) {
+        let node = self.machine.node;
+        for command in std::mem::take(&mut state.commands) {
+            match command {
+                LogCommand::Entry(zxid, entry) => {
+                    let Some((_, prev)) = state.led.as_mut().filter(|led| zxid.epoch().to_u32() == led.0) else {
+                        continue;
+                    };
+                    if let (Some(operator), Some(list)) = (&self.operator, codec::members::read_config(&entry)) {
+                        operator.borrow_mut().on_proposed(list, Arc::clone(member.peer().config()));
+                    }
+                    self.report_proposal(&codec::txn::decode(&entry, Some(&entry)).expect("the entry is valid"), prev);
+                }
+                LogCommand::AdoptEpoch { epoch, is_state_new } => {
+                    let zxid = member.peer().history().last().to_u64();
+                    self.report(Report::Check(CheckEvent::AdoptsEpoch { member: node, epoch, zxid, is_state_new }));
+                }
+                LogCommand::Truncate(zxid) => self.report(Report::Check(CheckEvent::Truncates { member: node, zxid })),
+            }
+        }
+    }
+
+    fn on_replica_turn(&self, replica: &mut Replica) {
+        let mut state = self.state.borrow_mut();
+        state.check_digest(&replica.tree().borrow());
+        state.tree.get_or_insert_with(|| Rc::clone(replica.tree()));
+        let Some(member) = replica.member() else { return };
+        self.report_log_commands(&mut state, member);
+        self.operator.iter().for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
+        match state.divergence {
+            Divergence::Planned if state.is_serving => {
+                state.divergence = Divergence::Happened;
+                drop(state);
+                replica.replace_diverged_tree(Now::read());
+            }
+            Divergence::Happened if !member.peer().is_damaged() => state.divergence = Divergence::Healed,
+            _ => {}
+        }
+    }
+}
+
+impl State {
+    fn check_digest(&self, tree: &Tree) {
+        let (zxid, digest) = (tree.last_zxid().to_u64(), tree.digest());
+        let predicted =
+            *self.digests.get(&zxid).expect("identical history: a tree has a zxid that was never announced");
+        assert!(
+            predicted == digest,
+            "identical history: {zxid:#x} produced tree digest {digest:x}, but the leader predicted {predicted:x}"
+        );
+    }
+}
+
+impl Monitor for ServerMonitor {
+    fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool) {
+        let member = self.machine.node;
+        self.on_tree_replaced(tree);
+        if is_damaged {
+            assert!(self.may_be_damaged, "promises: n{member} found its data damaged, although nothing damaged it");
+            self.state.borrow_mut().divergence = Divergence::Happened;
+            return self.report(Report::Check(CheckEvent::FoundDamage { member }));
+        }
+        let (zxid, accepted, current) = (tree.last_zxid().to_u64(), epochs.accepted.to_u32(), epochs.current.to_u32());
+        let memory = DurableState { accepted, current, zxid, states: generation };
+        self.report(Report::Check(CheckEvent::Recovered { member, memory }));
+        if self.is_standalone {
+            let state = &mut *self.state.borrow_mut();
+            (state.is_serving, state.led) = (true, Some((current, zxid)));
+            self.report(Report::ReusesZxids(zxid));
+            self.report(Report::Serving { zxid, tree: tree.digest(), leads: Some(current) });
+        }
+        if zxid > 0 && self.machine.random_below(100) < self.divergence_percent {
+            self.state.borrow_mut().divergence = Divergence::Planned;
+        }
+    }
+
+    fn on_request(&self, message: &ToReplica) {
+        let ReplyTo { origin, ticket } = match message {
+            ToReplica::Write(write) => write.asked,
+            ToReplica::Open { asked, .. } | ToReplica::Close { asked, .. } | ToReplica::Sync { asked, .. } => *asked,
+            _ => return,
+        };
+        self.state.borrow_mut().asked.insert(ticket_of(origin.core, origin.conn, ticket));
+    }
+
+    fn on_reply(&self, core: u16, message: &ToServe) {
+        let asked = &mut self.state.borrow_mut().asked;
+        match message {
+            ToServe::Committed(batch) => {
+                for ReplyTo { origin, ticket } in batch.iter().filter_map(|committed| committed.asked) {
+                    asked.remove(&ticket_of(origin.core, origin.conn, ticket));
+                }
+            }
+            ToServe::Refused { conn, ticket, .. }
+            | ToServe::Dropped { conn, ticket }
+            | ToServe::Closed { conn, ticket }
+            | ToServe::Synced { conn, ticket } => {
+                let was_asked = asked.remove(&ticket_of(core, *conn, *ticket));
+                assert!(was_asked, "the replica answered ticket {ticket} of {conn:?}, which is not outstanding");
+            }
+            _ => {}
+        }
+    }
+
+    fn on_applied(&self, txn: &Txn, tree: &Tree) {
+        assert_eq!(tree.last_zxid(), txn.zxid, "identical history: a frontend's tree is at another transaction");
+        self.state.borrow().check_digest(tree);
+    }
+
+    fn on_appended(&self, txn: &Txn) {
+        if let Some((_, prev)) = &mut self.state.borrow_mut().led {
+            self.report_proposal(txn, prev);
+        }
+    }
+
+    fn on_log_command(&self, command: &ToLog) {
+        let state = &mut *self.state.borrow_mut();
+        match command {
+            ToLog::Entry { zxid, bytes } => return state.commands.push(LogCommand::Entry(*zxid, bytes.clone())),
+            ToLog::Save { epochs, adopt } if epochs.current == epochs.accepted => {
+                state.epoch = epochs.current.to_u32();
+                state.commands.push(LogCommand::AdoptEpoch { epoch: state.epoch, is_state_new: *adopt });
+            }
+            ToLog::Truncate { last, .. } => state.commands.push(LogCommand::Truncate(last.to_u64())),
+            ToLog::Save { .. } | ToLog::BeginState { .. } | ToLog::EndState { .. } | ToLog::Reload => {}
+            _ => return,
+        }
+        self.machine.output(Output::CriticalUpdate);
+    }
+
+    fn on_announced(&self, txn: &Txn) {
+        let state = &mut *self.state.borrow_mut();
+        // The transaction of a rejected request has no digest, and changes nothing.
+        let (zxid, digest) = (txn.zxid.to_u64(), txn.digest.unwrap_or(state.position.1));
+        state.position = (zxid, digest);
+        state.digests.insert(zxid, digest);
+        self.report(Report::Applied {
+            txn: self.summarize(txn, digest),
+            is_standing: state.is_serving || state.is_suspended,
+        });
+    }
+
+    fn on_broadcast(&self, message: &ToServe) {
+        let state = &mut *self.state.borrow_mut();
+        let (mode, is_suspended) = match message {
+            ToServe::Stands { mode, .. } => (*mode, false),
+            ToServe::Suspend => (Mode::Idle, true),
+            _ => return,
+        };
+        (state.is_serving, state.is_suspended) = (mode != Mode::Idle, is_suspended);
+        let ((zxid, tree), leads) = (state.position, (mode == Mode::Leader).then_some(state.epoch));
+        state.led = leads.map(|epoch| (epoch, zxid)).or(state.led);
+        self.report(if state.is_serving { Report::Serving { zxid, tree, leads } } else { Report::Idle });
+    }
+
+    fn on_tree_replaced(&self, tree: &Tree) {
+        let (zxid, tree) = (tree.last_zxid().to_u64(), tree.digest());
+        let state = &mut *self.state.borrow_mut();
+        state.position = (zxid, tree);
+        state.digests.insert(zxid, tree);
+        self.report(Report::StateLoaded { zxid, tree });
+    }
+
+    fn on_turn(&self, roles: &Roles, work: u64) {
+        assert!(work <= TURN_UNITS_MAX, "long turn: {work} units of work, but at most {TURN_UNITS_MAX} are allowed");
+        if roles.has_replica() {
+            self.on_replica_turn(&mut roles.replica());
+        } else {
+            self.state.borrow().check_digest(&roles.frontend().tree().borrow());
+        }
+    }
+}
