@@ -1,0 +1,7 @@
+//! Small models of the protocol, whose states are searched exhaustively. README.md describes them.
+//!
+//! The package contains only tests.
+#![cfg(test)]
+
+mod members;
+mod search;

@@ -1,0 +1,353 @@
+//! Model of the members: elections, replication, changes of the member list, restarts, lost data and `recover`.
+//!
+//! Any voter may try to lead at any time, so the model also covers handovers and does not depend on how votes are
+//! exchanged. The configuration file always has the first list, as in a container that generates it at each start.
+//!
+//! Every write to a disk is durable at once here. `follower` models the order of those writes.
+
+mod lists;
+mod log;
+mod state;
+mod tests;
+
+use stateright::{Model, Property};
+
+use lists::{Change, List, Lists, MEMBERS, MemberSet, Position};
+use log::{Entry, Log};
+use state::{Data, Ensemble, Member, Origin, Role};
+
+const ONE_HISTORY: &str = "all leaders of an ensemble commit the same history";
+const CURRENT_SYNC: &str = "a sync covers every committed write";
+
+/// The epochs that `recover` skips. They do not count towards `epoch_max`.
+const EPOCH_GAP: u8 = 16;
+
+/// The bounds of a search.
+#[derive(Clone, Copy, Debug)]
+struct Members {
+    /// The configured list.
+    first_list: MemberSet,
+    /// The lists that a leader may propose. The empty set is an ordinary write.
+    proposals: &'static [MemberSet],
+    epoch_max: u8,
+    log_len_max: u8,
+    loses_data: bool,
+    /// Whether an operator may run `recover`, once and on any member.
+    recovers: bool,
+    bug: Option<Bug>,
+}
+
+/// A deliberate deviation from the code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Bug {
+    /// A proposed list needs only a quorum of the committed one.
+    NoJointQuorum,
+    /// A member starts with the configured list as the committed one.
+    TrustsConfiguration,
+    /// A member finds the committed list in its log, but does not store it.
+    ListNotStored,
+    /// The promise of a member counts although its data is in this state.
+    PromiseCounts(Data),
+    /// A leader answers a sync without a round of confirmations.
+    UnconfirmedSync,
+    /// A recovered survivor leads with its old ensemble id.
+    RecoveryKeepsId,
+    /// The promises of wiped members still count after the survivor's first term.
+    SeedNeverEnds,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    /// `voters`, which include `leader`, promise it a new epoch.
+    Elect {
+        leader: u8,
+        voters: MemberSet,
+    },
+    /// A member accepts a leader's epoch, and is truncated or adopts a snapshot.
+    Join {
+        id: u8,
+        leader: u8,
+        by_snapshot: bool,
+    },
+    /// A learner logs its leader's next entry.
+    Copy {
+        id: u8,
+    },
+    AckNewLeader {
+        id: u8,
+    },
+    /// A leader becomes active, or commits its next entry.
+    Commit {
+        leader: u8,
+    },
+    Propose {
+        leader: u8,
+        voters: MemberSet,
+    },
+    /// A member learns that a list is committed, from its leader or in an election.
+    LearnList {
+        id: u8,
+        from: u8,
+    },
+    Restart {
+        id: u8,
+        finds: Finds,
+    },
+    Damage {
+        id: u8,
+    },
+    Wipe {
+        id: u8,
+    },
+    Recover {
+        id: u8,
+    },
+}
+
+/// Where a restarted member finds the committed list.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Finds {
+    /// The list was stored when it took effect.
+    CurrentList,
+    /// That save was postponed, and the member replays its whole log.
+    Log,
+    /// That save was postponed, and a snapshot hides all lists except the last.
+    Snapshot,
+}
+
+impl Model for Members {
+    type State = Ensemble;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<Ensemble> {
+        let members = [Member::new(self.configured()); _];
+        vec![Ensemble { members, histories: [Log::default(); _], has_recovered: false }]
+    }
+
+    fn actions(&self, state: &Ensemble, steps: &mut Vec<Step>) {
+        for id in 0..MEMBERS {
+            if state.member(id).accepted_epoch % EPOCH_GAP < self.epoch_max {
+                let sets = (0..1 << MEMBERS).filter(|voters| voters >> id & 1 == 1);
+                steps.extend(sets.map(|voters| Step::Elect { leader: id, voters }));
+            }
+            for other in (0..MEMBERS).filter(|other| *other != id) {
+                steps.push(Step::LearnList { id, from: other });
+                if state.member(other).leads() {
+                    steps.extend([false, true].map(|by_snapshot| Step::Join { id, leader: other, by_snapshot }));
+                }
+            }
+            if state.member(id).leads() {
+                steps.push(Step::Commit { leader: id });
+                steps.extend(self.proposals.iter().map(|voters| Step::Propose { leader: id, voters: *voters }));
+            }
+            steps.extend([Step::Copy { id }, Step::AckNewLeader { id }]);
+            steps.push(Step::Restart { id, finds: Finds::CurrentList });
+            if state.member(id).lists != Lists::only(self.configured()) {
+                steps.extend([Finds::Log, Finds::Snapshot].map(|finds| Step::Restart { id, finds }));
+            }
+            if self.loses_data {
+                steps.extend([Step::Damage { id }, Step::Wipe { id }]);
+            }
+            if self.recovers && !state.has_recovered && state.member(id).data == Data::Intact {
+                steps.push(Step::Recover { id });
+            }
+        }
+    }
+
+    fn next_state(&self, state: &Ensemble, step: Step) -> Option<Ensemble> {
+        let mut next = state.clone();
+        match step {
+            Step::Elect { leader, voters } => self.elect(&mut next, leader, voters)?,
+            Step::Join { id, leader, by_snapshot } => join(&mut next, id, leader, by_snapshot)?,
+            Step::Copy { id } => {
+                let leader = state.member(state.member(id).leader()?);
+                next.member_mut(id).append(*leader.log.entries().get(usize::from(state.member(id).log.len()))?);
+            }
+            Step::AckNewLeader { id } => ack_new_leader(&mut next, id)?,
+            Step::Commit { leader } => self.commit(&mut next, leader)?,
+            Step::Propose { leader, voters } => self.propose(next.member_mut(leader), leader, voters)?,
+            Step::LearnList { id, from } => learn_list(next.member_mut(id), from, state.member(from))?,
+            Step::Restart { id, finds } => self.restart(next.end_term(id), finds),
+            Step::Damage { id } => {
+                let member = next.end_term(id);
+                (member.data == Data::Intact).then_some(())?;
+                (member.log, member.data) = (Log::default(), Data::Damaged);
+                member.load_lists(member.stored);
+            }
+            Step::Wipe { id } => {
+                // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
+                let promised = state.member(id).accepted_epoch;
+                state.members.iter().all(|member| member.accepted_epoch >= promised).then_some(())?;
+                *next.end_term(id) = Member { data: Data::Wiped, ..Member::new(self.configured()) };
+            }
+            Step::Recover { id } => {
+                let survivor = next.end_term(id);
+                (survivor.origin, survivor.accepted_epoch) = (Origin::Seed, survivor.accepted_epoch + EPOCH_GAP);
+                next.has_recovered = true;
+            }
+        }
+        (next != *state).then_some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Members>> {
+        let mut properties = vec![
+            Property::always(ONE_HISTORY, |_, state: &Ensemble| {
+                active_leaders(state).all(|(_, leader)| state.history_of(leader).starts_with(&leader.base()))
+            }),
+            Property::always(CURRENT_SYNC, |model: &Members, state: &Ensemble| {
+                let answers = |(id, leader): &(u8, &Member)| {
+                    model.bug == Some(Bug::UnconfirmedSync) || model.is_quorum(leader.lists, state.holders(*id, 0))
+                };
+                active_leaders(state)
+                    .filter(answers)
+                    .all(|(_, leader)| leader.log.starts_with(state.history_of(leader)))
+            }),
+            Property::sometimes("a deposed leader lacks a committed write", |_, state: &Ensemble| {
+                active_leaders(state).any(|(_, leader)| !leader.log.starts_with(state.history_of(leader)))
+            }),
+            Property::sometimes("a log is copied in part", |_, state: &Ensemble| {
+                state.members.iter().any(|member| member.log.last().epoch > member.current_epoch)
+            }),
+        ];
+        if self.proposals.iter().any(|voters| *voters != 0) {
+            properties.push(Property::sometimes("two lists are committed", |_, state: &Ensemble| {
+                state.histories[0].lists().count() > 1
+            }));
+            properties.push(Property::sometimes("a leader inherits a proposed list", |_, state: &Ensemble| {
+                state.members.iter().any(|member| member.role == Role::Elected && member.lists.proposed.is_some())
+            }));
+        }
+        if self.loses_data {
+            properties.push(Property::sometimes("only one member has a committed write", |_, state: &Ensemble| {
+                state.members.iter().filter(|member| member.log.starts_with(&state.histories[0])).count() == 1
+            }));
+        }
+        if self.recovers {
+            properties.push(Property::sometimes(
+                "two ensembles have committed different writes",
+                |_, state: &Ensemble| {
+                    let [original, recovered] = state.histories;
+                    !original.starts_with(&recovered) && !recovered.starts_with(&original)
+                },
+            ));
+        }
+        properties
+    }
+}
+
+impl Members {
+    fn configured(&self) -> List {
+        List { version: Position::default(), voters: self.first_list }
+    }
+
+    fn is_quorum(&self, lists: Lists, members: MemberSet) -> bool {
+        let lists = if self.bug == Some(Bug::NoJointQuorum) { Lists::only(lists.committed) } else { lists };
+        lists.is_quorum(members)
+    }
+
+    /// Follows `Leader::on_hello` and `Leader::on_promise`.
+    fn elect(&self, state: &mut Ensemble, id: u8, voters: MemberSet) -> Option<()> {
+        let leader = *state.member(id);
+        let ids = (0..MEMBERS).filter(|voter| voters >> voter & 1 == 1);
+        let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
+        (may_lead && ids.clone().all(|voter| self.promise_counts(state.member(voter), &leader))).then_some(())?;
+        let epoch = ids.clone().map(|voter| state.member(voter).accepted_epoch).max()? + 1;
+        (epoch % EPOCH_GAP <= self.epoch_max && self.is_quorum(leader.lists, voters)).then_some(())?;
+        ids.for_each(|voter| state.end_term(voter).accepted_epoch = epoch);
+        let leader = state.member_mut(id);
+        (leader.role, leader.current_epoch) = (Role::Elected, epoch);
+        if leader.origin == Origin::Seed {
+            leader.origin = if self.bug == Some(Bug::RecoveryKeepsId) { Origin::Original } else { Origin::Recovered };
+        }
+        Some(())
+    }
+
+    fn promise_counts(&self, voter: &Member, leader: &Member) -> bool {
+        let is_survivor = leader.origin == Origin::Seed
+            || (leader.origin == Origin::Recovered && self.bug == Some(Bug::SeedNeverEnds));
+        let counts = match voter.data {
+            Data::Intact => voter.vote() <= leader.vote(),
+            Data::Wiped if is_survivor => true,
+            data => self.bug == Some(Bug::PromiseCounts(data)),
+        };
+        counts && voter.shares_ensemble_with(leader) && voter.lists.committed.version <= leader.lists.committed.version
+    }
+
+    /// Follows `Leader::activate` and `Leader::commit`.
+    fn commit(&self, state: &mut Ensemble, id: u8) -> Option<()> {
+        let leader = state.member(id);
+        let (len, lists) = match leader.role {
+            Role::Active { committed } if committed == leader.log.len() => return None,
+            Role::Active { committed } if leader.log.list_at(committed).is_none() => {
+                (committed + 1, Lists::only(leader.lists.committed))
+            }
+            Role::Active { committed } => (committed + 1, leader.lists),
+            _ => (leader.log.len(), leader.lists),
+        };
+        self.is_quorum(lists, state.holders(id, len)).then(|| state.commit(id, len))
+    }
+
+    fn propose(&self, leader: &mut Member, id: u8, voters: MemberSet) -> Option<()> {
+        let has_room = matches!(leader.role, Role::Active { .. }) && leader.log.len() < self.log_len_max;
+        let is_allowed = voters == 0 || (leader.lists.proposed.is_none() && voters != leader.lists.committed.voters);
+        (has_room && is_allowed).then(|| leader.append(Entry { epoch: leader.current_epoch, leader: id, voters }))
+    }
+
+    fn restart(&self, member: &mut Member, finds: Finds) {
+        if finds == Finds::CurrentList {
+            member.stored = member.lists.committed;
+        }
+        let replayed = member.log.followed_list().filter(|_| finds != Finds::Snapshot);
+        let committed = match self.bug {
+            Some(Bug::TrustsConfiguration) => None,
+            Some(Bug::ListNotStored) => replayed,
+            _ => replayed.max(Some(member.stored)),
+        };
+        member.load_lists(committed.unwrap_or(self.configured()));
+        member.stored = member.lists.committed;
+    }
+}
+
+fn active_leaders(state: &Ensemble) -> impl Iterator<Item = (u8, &Member)> {
+    (0..MEMBERS).zip(&state.members).filter(|(_, member)| matches!(member.role, Role::Active { .. }))
+}
+
+fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Option<()> {
+    let leader = *state.member(leader_id);
+    let member = state.end_term(id);
+    let is_admitted = member.shares_ensemble_with(&leader)
+        && member.accepted_epoch <= leader.current_epoch
+        && member.lists.committed.version <= leader.lists.committed.version;
+    (is_admitted && (by_snapshot || member.data == Data::Intact)).then_some(())?;
+    // The notifications that name a leader also carry the committed list.
+    member.lists.apply(Change::Adopt(leader.lists.committed));
+    member.accepted_epoch = leader.current_epoch;
+    if by_snapshot {
+        member.adopt_snapshot(&leader);
+        member.role = Role::Following { leader: leader_id };
+    } else {
+        member.truncate(&leader);
+        member.role = Role::Copying { leader: leader_id };
+    }
+    Some(())
+}
+
+fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
+    let Role::Copying { leader: leader_id } = state.member(id).role else { return None };
+    let leader = *state.member(leader_id);
+    let member = state.member_mut(id);
+    member.log.starts_with(&leader.base()).then(|| {
+        member.take_epoch(&leader);
+        member.role = Role::Following { leader: leader_id };
+    })
+}
+
+fn learn_list(member: &mut Member, from: u8, source: &Member) -> Option<()> {
+    (source.lists.committed > member.lists.committed).then_some(())?;
+    match (member.role, source.role) {
+        (Role::Looking, _) => member.lists.apply(Change::Adopt(source.lists.committed)),
+        (Role::Following { leader }, Role::Active { .. }) if leader == from => member.activate_list(source),
+        _ => return None,
+    }
+    Some(())
+}

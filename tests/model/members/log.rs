@@ -1,0 +1,75 @@
+//! A member's history: a short log of writes and member lists.
+
+use super::lists::{List, MemberSet, Position};
+
+/// The capacity of a log.
+const ENTRIES_MAX: usize = 3;
+
+/// A transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Entry {
+    pub epoch: u8,
+    /// Distinguishes the entries of two leaders that have chosen the same epoch.
+    pub leader: u8,
+    /// The new member list, or the empty set for an ordinary write.
+    pub voters: MemberSet,
+}
+
+/// A sequence of entries. Unused slots hold the default, so that equal logs have equal hashes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Log {
+    slots: [Entry; ENTRIES_MAX],
+    len: u8,
+}
+
+impl Log {
+    pub fn len(&self) -> u8 {
+        self.len
+    }
+
+    pub fn entries(&self) -> &[Entry] {
+        &self.slots[..self.len.into()]
+    }
+
+    pub fn push(&mut self, entry: Entry) {
+        self.slots[usize::from(self.len)] = entry;
+        self.len += 1;
+    }
+
+    /// Returns the first `len` entries.
+    pub fn prefix(mut self, len: u8) -> Log {
+        self.len = self.len.min(len);
+        self.slots[self.len.into()..].fill(Entry::default());
+        self
+    }
+
+    pub fn starts_with(&self, other: &Log) -> bool {
+        self.entries().starts_with(other.entries())
+    }
+
+    /// Returns the length of the longest common prefix.
+    pub fn common_len(&self, other: &Log) -> u8 {
+        self.entries().iter().zip(other.entries()).take_while(|(ours, theirs)| ours == theirs).count() as u8
+    }
+
+    pub fn last(&self) -> Position {
+        Position { epoch: self.entries().last().map_or(0, |entry| entry.epoch), counter: self.len }
+    }
+
+    /// Returns the member list that the entry at `index` proposes, if any.
+    pub fn list_at(&self, index: u8) -> Option<List> {
+        let Entry { epoch, voters, .. } = self.entries()[usize::from(index)];
+        (voters != 0).then_some(List { version: Position { epoch, counter: index + 1 }, voters })
+    }
+
+    /// Returns the member lists, newest first.
+    pub fn lists(&self) -> impl Iterator<Item = List> {
+        (0..self.len).rev().filter_map(|index| self.list_at(index))
+    }
+
+    /// Returns the newest list that another list or a later epoch follows. Recovery knows that it is committed.
+    pub fn followed_list(&self) -> Option<List> {
+        let mut lists = self.lists();
+        lists.next().filter(|last| last.version.epoch < self.last().epoch).or_else(|| lists.next())
+    }
+}

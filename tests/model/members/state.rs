@@ -1,0 +1,191 @@
+//! The state of the ensemble, and the effect of each step on it.
+//!
+//! A step reads the other members' states instead of receiving messages. A member takes part in a step or not, which
+//! covers lost messages and partitions.
+
+use super::lists::{Change, List, Lists, MEMBERS, MemberSet, Position};
+use super::log::{Entry, Log};
+
+/// What a member does.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Role {
+    Looking,
+    /// Receives the history, and has not acknowledged NEWLEADER.
+    Copying {
+        leader: u8,
+    },
+    Following {
+        leader: u8,
+    },
+    /// Has a quorum's promises, and waits for a quorum to acknowledge NEWLEADER.
+    Elected,
+    Active {
+        committed: u8,
+    },
+}
+
+/// Whether a member has the data that it has acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Data {
+    Intact,
+    /// It has lost its log, but has its epochs and its stored list.
+    Damaged,
+    /// It has lost everything.
+    Wiped,
+}
+
+/// The ensemble id of a member's data. It has no meaning while the member is wiped.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Origin {
+    Original,
+    /// `recover` has run on the member, which has not led since.
+    Seed,
+    Recovered,
+}
+
+/// One member. Only `role` and `lists` are lost in a restart.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Member {
+    pub role: Role,
+    pub lists: Lists,
+    pub accepted_epoch: u8,
+    pub current_epoch: u8,
+    pub log: Log,
+    /// The committed list as of the last save that could not be postponed.
+    pub stored: List,
+    pub data: Data,
+    pub origin: Origin,
+}
+
+/// All members, and what they have committed.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Ensemble {
+    pub members: [Member; MEMBERS as usize],
+    /// The longest history that a leader has committed, in the original and the recovered ensemble. Only the
+    /// properties depend on them.
+    pub histories: [Log; 2],
+    /// Whether `recover` has run.
+    pub has_recovered: bool,
+}
+
+impl Member {
+    pub fn new(configured: List) -> Member {
+        Member {
+            role: Role::Looking,
+            lists: Lists::only(configured),
+            accepted_epoch: 0,
+            current_epoch: 0,
+            log: Log::default(),
+            stored: configured,
+            data: Data::Intact,
+            origin: Origin::Original,
+        }
+    }
+
+    /// Returns what an election and ACKEPOCH compare.
+    pub fn vote(&self) -> (u8, Position) {
+        (self.current_epoch, self.log.last())
+    }
+
+    /// Returns whether this member may accept `leader`, as far as their ensemble ids are concerned.
+    pub fn shares_ensemble_with(&self, leader: &Member) -> bool {
+        self.data == Data::Wiped || self.origin == leader.origin
+    }
+
+    pub fn leads(&self) -> bool {
+        matches!(self.role, Role::Elected | Role::Active { .. })
+    }
+
+    pub fn leader(&self) -> Option<u8> {
+        if let Role::Copying { leader } | Role::Following { leader } = self.role { Some(leader) } else { None }
+    }
+
+    /// Returns the history that this leader sends before NEWLEADER.
+    pub fn base(&self) -> Log {
+        if let Role::Active { committed } = self.role { self.log.prefix(committed) } else { self.log }
+    }
+
+    /// Logs an entry. The committed list is stored before a later one is logged.
+    pub fn append(&mut self, entry: Entry) {
+        self.log.push(entry);
+        if let Some(list) = self.log.list_at(self.log.len() - 1) {
+            self.lists.apply(Change::Note(list));
+            self.stored = self.lists.committed;
+        }
+    }
+
+    /// Handles DIFF or TRUNC.
+    pub fn truncate(&mut self, leader: &Member) {
+        self.log = self.log.prefix(self.log.common_len(&leader.base()));
+        self.lists.apply(Change::Truncate(self.log.last()));
+    }
+
+    /// Handles SNAP and NEWLEADER, which take effect together.
+    pub fn adopt_snapshot(&mut self, leader: &Member) {
+        (self.log, self.data) = (leader.base(), Data::Intact);
+        self.lists.apply(Change::Propose(None));
+        self.take_epoch(leader);
+        self.stored = self.lists.committed;
+    }
+
+    /// Handles NEWLEADER.
+    pub fn take_epoch(&mut self, leader: &Member) {
+        let proposed = leader.lists.proposed.filter(|_| leader.role == Role::Elected);
+        self.lists.apply(Change::OnNewLeader(proposed.unwrap_or(leader.lists.committed)));
+        (self.current_epoch, self.origin) = (leader.current_epoch, leader.origin);
+    }
+
+    /// Handles UPTODATE or COMMITANDACTIVATE from an active leader.
+    pub fn activate_list(&mut self, leader: &Member) {
+        let epoch_start = Position { epoch: leader.current_epoch, counter: 0 };
+        self.lists.apply(Change::Activate(leader.base().last().max(epoch_start)));
+    }
+
+    /// Rebuilds the lists at startup, from the one that is known to be committed and the last one in the data.
+    pub fn load_lists(&mut self, committed: List) {
+        self.lists = Lists::only(committed);
+        self.lists.apply(Change::Propose(self.log.lists().next()));
+    }
+}
+
+impl Ensemble {
+    pub fn member(&self, id: u8) -> &Member {
+        &self.members[usize::from(id)]
+    }
+
+    pub fn member_mut(&mut self, id: u8) -> &mut Member {
+        &mut self.members[usize::from(id)]
+    }
+
+    /// Returns what the ensemble of `member` has committed.
+    pub fn history_of(&self, member: &Member) -> &Log {
+        &self.histories[usize::from(member.origin != Origin::Original)]
+    }
+
+    /// Returns `leader` and those of its followers that have at least `len` entries.
+    pub fn holders(&self, leader: u8, len: u8) -> MemberSet {
+        let holds = |member: &Member| member.role == Role::Following { leader } && member.log.len() >= len;
+        (0..MEMBERS).filter(|id| *id == leader || holds(self.member(*id))).map(|id| 1 << id).sum()
+    }
+
+    /// Ends the term of a member, and those of its learners.
+    pub fn end_term(&mut self, id: u8) -> &mut Member {
+        for learner in self.members.iter_mut().filter(|member| member.leader() == Some(id)) {
+            learner.role = Role::Looking;
+        }
+        let member = self.member_mut(id);
+        member.role = Role::Looking;
+        member
+    }
+
+    /// Makes `leader` commit its first `len` entries.
+    pub fn commit(&mut self, leader: u8, len: u8) {
+        let member = self.member_mut(leader);
+        member.role = Role::Active { committed: len };
+        let leader = *member;
+        member.activate_list(&leader);
+        if leader.base().starts_with(self.history_of(&leader)) {
+            self.histories[usize::from(leader.origin != Origin::Original)] = leader.base();
+        }
+    }
+}
