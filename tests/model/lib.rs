@@ -3,5 +3,6 @@
 //! The package contains only tests.
 #![cfg(test)]
 
+mod follower;
 mod members;
 mod search;

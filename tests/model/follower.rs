@@ -1,0 +1,285 @@
+//! Model of a member that becomes a follower: each disk write from LEADERINFO on is a step, and it may crash after any.
+//!
+//! The leaders are given: each initial state fixes the history of every epoch. Any of them may contact the member at
+//! any time. The real `sync::decide` chooses between DIFF, TRUNC and SNAP, and a leader may also send a snapshot
+//! instead.
+
+mod leaders;
+mod tests;
+
+use ids::Zxid;
+use stateright::{Model, Property};
+use zab::sync::SyncPlan;
+
+use leaders::{EPOCH_MAX, Leaders};
+
+const VOTE_HAS_HISTORY: &str = "a member has the history of the epoch with which it votes";
+const ACK_IS_DURABLE: &str = "an acknowledged epoch and its entries are on disk";
+const PROMISE_IS_KEPT: &str = "a member follows no epoch below one that it has promised";
+const LOG_IS_PREFIX: &str = "a log is a prefix of one leader's log";
+
+/// The model, with at most one planted bug.
+#[derive(Clone, Copy, Debug)]
+struct Follower {
+    bug: Option<Bug>,
+}
+
+/// A deliberate deviation from the code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Bug {
+    /// The epoch is saved before the log is durable.
+    EpochBeforeLog,
+    /// A snapshot replaces the log as soon as it is received.
+    SnapshotBeforeNewLeader,
+    /// The epoch is saved first, and the snapshot is adopted with a second write.
+    EpochBeforeSnapshot,
+    /// NEWLEADER is acknowledged before the epoch is saved.
+    AckBeforeEpoch,
+    /// ACKEPOCH is sent before the promise is saved.
+    AckEpochBeforePromise,
+    /// LEADERINFO is not compared with the accepted epoch.
+    FollowsOlderEpoch,
+    /// TRUNC is treated like DIFF.
+    NoTruncation,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct State {
+    leaders: Leaders,
+    disk: Disk,
+    /// `None` while the member votes.
+    term: Option<Term>,
+    /// The highest epoch for which ACKEPOCH was sent. Only the properties read it.
+    promised: u8,
+    /// The epoch and the log length of the last ACK. Only the properties read them.
+    acked: (u8, usize),
+}
+
+/// What survives a crash. A received snapshot does not, until the register names its generation.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct Disk {
+    accepted_epoch: u8,
+    current_epoch: u8,
+    log: Vec<Zxid>,
+}
+
+/// What the member and its leader have in memory.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Term {
+    epoch: u8,
+    /// The number of entries that the leader sends before NEWLEADER.
+    base: usize,
+    stage: Stage,
+    /// The history, including the entries that are not durable.
+    log: Vec<Zxid>,
+    /// The durable length of a generation that is not adopted yet.
+    next_generation: Option<usize>,
+}
+
+/// The member's progress in a term, as in `zab::learner::Learner`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Stage {
+    Promising,
+    Promised,
+    Streaming,
+    Syncing,
+    EpochSaved,
+    Acked,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    LeaderInfo {
+        epoch: u8,
+        base: usize,
+    },
+    SavePromise,
+    AckEpoch,
+    DiffOrTrunc,
+    /// A snapshot of the leader's first `len` entries is written to a new generation.
+    Snap {
+        len: usize,
+    },
+    Proposal,
+    /// One more entry becomes durable.
+    SyncLog,
+    NewLeader,
+    SaveEpoch,
+    /// Acknowledges NEWLEADER or, after UPTODATE, the durable proposals.
+    Ack,
+    /// A crash. A term that ends otherwise is equivalent to a crash after the pending writes.
+    Crash,
+}
+
+impl Model for Follower {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        let new = |leaders| State { leaders, disk: Disk::default(), term: None, promised: 0, acked: (0, 0) };
+        Leaders::all().into_iter().map(new).collect()
+    }
+
+    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+        let Some(term) = &state.term else {
+            for epoch in 1..=EPOCH_MAX {
+                let bases = state.leaders.history(epoch).len()..=state.leaders.log(epoch).len();
+                steps.extend(bases.map(|base| Step::LeaderInfo { epoch, base }));
+            }
+            return;
+        };
+        steps.extend([Step::Crash, Step::SyncLog]);
+        match term.stage {
+            Stage::Promising => steps.extend([Step::SavePromise, Step::AckEpoch]),
+            Stage::Promised => steps.extend((0..=term.base).map(|len| Step::Snap { len }).chain([Step::DiffOrTrunc])),
+            Stage::Streaming => steps.extend([Step::Proposal, Step::NewLeader]),
+            Stage::Syncing if self.bug == Some(Bug::AckBeforeEpoch) => steps.extend([Step::SaveEpoch, Step::Ack]),
+            Stage::Syncing => steps.push(Step::SaveEpoch),
+            Stage::EpochSaved => steps.push(Step::Ack),
+            Stage::Acked => steps.extend([Step::Proposal, Step::Ack]),
+        }
+    }
+
+    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+        let mut next = state.clone();
+        match step {
+            Step::LeaderInfo { epoch, base } => {
+                (epoch >= state.disk.accepted_epoch || self.bug == Some(Bug::FollowsOlderEpoch)).then_some(())?;
+                let log = state.disk.log.clone();
+                next.term = Some(Term { epoch, base, stage: Stage::Promising, log, next_generation: None });
+                // A leader discards the ACKs of an earlier connection. Only what it has committed must stay.
+                if state.acked.0 == epoch {
+                    next.acked.1 = state.acked.1.min(base);
+                }
+            }
+            Step::Crash => next.term = None,
+            _ => self.continue_term(&mut next, step)?,
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Follower>> {
+        vec![
+            Property::always(VOTE_HAS_HISTORY, |_, state: &State| {
+                let epoch = state.disk.current_epoch;
+                state.term.is_some() || state.has_kept(epoch, state.leaders.history(epoch).len())
+            }),
+            Property::always(ACK_IS_DURABLE, |_, state: &State| {
+                state.disk.current_epoch >= state.acked.0 && state.has_kept(state.acked.0, state.acked.1)
+            }),
+            Property::always(PROMISE_IS_KEPT, |_, state: &State| {
+                state.term.as_ref().is_none_or(|term| term.epoch >= state.promised)
+            }),
+            Property::always(LOG_IS_PREFIX, |_, state: &State| {
+                (1..=EPOCH_MAX).any(|epoch| state.leaders.log(epoch).starts_with(&state.disk.log))
+            }),
+            Property::sometimes("a member votes with entries of a later epoch", |_, state: &State| {
+                let is_later = |zxid: &Zxid| zxid.epoch().to_u32() > state.disk.current_epoch.into();
+                state.term.is_none() && state.disk.log.iter().any(is_later)
+            }),
+            Property::sometimes("a later leader has truncated the history of the current epoch", |_, state: &State| {
+                state.term.is_none() && !state.disk.log.starts_with(state.leaders.history(state.disk.current_epoch))
+            }),
+            Property::sometimes("a snapshot lacks entries that the old generation has", |_, state: &State| {
+                state.term.as_ref().and_then(|term| term.next_generation).is_some_and(|len| len < state.disk.log.len())
+            }),
+            Property::sometimes("the last leader's whole log is acknowledged", |_, state: &State| {
+                state.acked == (EPOCH_MAX, state.leaders.log(EPOCH_MAX).len())
+            }),
+        ]
+    }
+}
+
+impl Follower {
+    fn continue_term(&self, state: &mut State, step: Step) -> Option<()> {
+        let State { leaders, disk, term, promised, acked } = state;
+        let term = term.as_mut()?;
+        let durable_len = term.next_generation.unwrap_or(disk.log.len());
+        match step {
+            Step::SavePromise => disk.accepted_epoch = disk.accepted_epoch.max(term.epoch),
+            Step::AckEpoch => {
+                (disk.accepted_epoch >= term.epoch || self.bug == Some(Bug::AckEpochBeforePromise)).then_some(())?;
+                (term.stage, *promised) = (Stage::Promised, term.epoch.max(*promised));
+            }
+            Step::DiffOrTrunc => self.diff_or_truncate(leaders, disk, term)?,
+            Step::Snap { len } => {
+                term.log = leaders.log(term.epoch)[..len].to_vec();
+                (term.stage, term.next_generation) = (Stage::Streaming, Some(len));
+                if self.bug == Some(Bug::SnapshotBeforeNewLeader) {
+                    term.adopt(disk);
+                }
+            }
+            Step::Proposal => term.log.push(term.next_proposal(leaders)?),
+            Step::SyncLog => {
+                let zxid = *term.log.get(durable_len)?;
+                match &mut term.next_generation {
+                    Some(len) => *len += 1,
+                    None => disk.log.push(zxid),
+                }
+            }
+            Step::NewLeader => {
+                let is_sent = |zxid| leaders.log(term.epoch)[..term.base].contains(&zxid);
+                (!term.next_proposal(leaders).is_some_and(is_sent)).then(|| term.stage = Stage::Syncing)?;
+            }
+            Step::SaveEpoch => {
+                (durable_len == term.log.len() || self.bug == Some(Bug::EpochBeforeLog)).then_some(())?;
+                (disk.current_epoch, term.stage) = (term.epoch, Stage::EpochSaved);
+                if self.bug != Some(Bug::EpochBeforeSnapshot) {
+                    term.adopt(disk);
+                }
+            }
+            Step::Ack => {
+                term.adopt(disk);
+                let len = if term.stage == Stage::Acked { durable_len } else { term.base };
+                (term.stage, *acked) = (Stage::Acked, (term.epoch, len));
+            }
+            Step::LeaderInfo { .. } | Step::Crash => unreachable!("these steps start or end a term"),
+        }
+        Some(())
+    }
+
+    fn diff_or_truncate(&self, leaders: &Leaders, disk: &mut Disk, term: &mut Term) -> Option<()> {
+        match leaders.plan(term.epoch, term.base, term.last()) {
+            SyncPlan::Trunc { .. } if self.bug == Some(Bug::NoTruncation) => {}
+            SyncPlan::Trunc { last } => {
+                term.log.retain(|zxid| *zxid <= last);
+                disk.log.clone_from(&term.log);
+                if term.last() != last {
+                    return Some(()); // The histories diverged earlier, so only a snapshot can follow.
+                }
+            }
+            SyncPlan::Diff { .. } => {}
+            SyncPlan::Snap | SyncPlan::LookUp => return None,
+        }
+        term.stage = Stage::Streaming;
+        Some(())
+    }
+}
+
+impl State {
+    /// Returns whether the disk has the first `len` entries of the leader of `epoch`.
+    ///
+    /// An entry is exempt if a later leader that the member has accepted lacks it, because it was never committed.
+    fn has_kept(&self, epoch: u8, len: usize) -> bool {
+        let later = epoch + 1..=self.disk.accepted_epoch;
+        let survives = |zxid: &&Zxid| later.clone().all(|later| self.leaders.history(later).contains(zxid));
+        self.leaders.log(epoch)[..len].iter().filter(survives).all(|zxid| self.disk.log.contains(zxid))
+    }
+}
+
+impl Term {
+    fn last(&self) -> Zxid {
+        self.log.last().copied().unwrap_or(Zxid::ZERO)
+    }
+
+    fn next_proposal(&self, leaders: &Leaders) -> Option<Zxid> {
+        leaders.log(self.epoch).iter().copied().find(|zxid| *zxid > self.last())
+    }
+
+    /// Switches to the new generation, if there is one.
+    fn adopt(&mut self, disk: &mut Disk) {
+        if let Some(len) = self.next_generation.take() {
+            disk.log = self.log[..len].to_vec();
+        }
+    }
+}

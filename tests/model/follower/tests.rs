@@ -1,0 +1,44 @@
+//! The searches of the model of becoming a follower.
+
+use super::{ACK_IS_DURABLE, Bug, Follower, LOG_IS_PREFIX, PROMISE_IS_KEPT, VOTE_HAS_HISTORY};
+use crate::search::{assert_safe, assert_violates};
+
+#[test]
+fn a_crash_after_any_write_is_safe() {
+    assert_safe(Follower { bug: None }, 164_513);
+}
+
+#[test]
+fn saving_the_epoch_before_the_log_is_found() {
+    assert_violates(Follower { bug: Some(Bug::EpochBeforeLog) }, VOTE_HAS_HISTORY);
+}
+
+#[test]
+fn adopting_a_snapshot_before_newleader_is_found() {
+    assert_violates(Follower { bug: Some(Bug::SnapshotBeforeNewLeader) }, VOTE_HAS_HISTORY);
+}
+
+#[test]
+fn saving_the_epoch_before_the_snapshot_is_found() {
+    assert_violates(Follower { bug: Some(Bug::EpochBeforeSnapshot) }, VOTE_HAS_HISTORY);
+}
+
+#[test]
+fn acknowledging_an_unsaved_epoch_is_found() {
+    assert_violates(Follower { bug: Some(Bug::AckBeforeEpoch) }, ACK_IS_DURABLE);
+}
+
+#[test]
+fn sending_an_unsaved_promise_is_found() {
+    assert_violates(Follower { bug: Some(Bug::AckEpochBeforePromise) }, PROMISE_IS_KEPT);
+}
+
+#[test]
+fn following_an_older_epoch_is_found() {
+    assert_violates(Follower { bug: Some(Bug::FollowsOlderEpoch) }, PROMISE_IS_KEPT);
+}
+
+#[test]
+fn a_skipped_truncation_is_found() {
+    assert_violates(Follower { bug: Some(Bug::NoTruncation) }, LOG_IS_PREFIX);
+}
