@@ -6,3 +6,4 @@
 mod follower;
 mod members;
 mod search;
+mod sessions;

@@ -1,0 +1,208 @@
+//! Model of one session on two followers: forwarding, resuming, fences, elections and a proxy's moves.
+//!
+//! The client starts behind a proxy, and may reconnect without it. It issues its writes as soon as it is connected, and
+//! never repeats one. A member may read them at any later time, also after the connection was abandoned.
+//!
+//! A link delivers its packets in order, until an election drops the rest. The log is a single sequence, of which an
+//! election keeps at least the committed part. `members` checks that assumption.
+
+mod following;
+mod leading;
+mod state;
+mod tests;
+
+use stateright::{Model, Property};
+
+use state::{Conn, FOLLOWERS, Leader, Request, Stage, State, Txn, Write};
+
+const AT_MOST_ONCE: &str = "a write takes effect at most once";
+const IN_ORDER: &str = "writes take effect in order, and a connection skips none";
+const NOT_AFTER_RESUME: &str = "no write takes effect after its session has resumed elsewhere";
+
+/// The bounds of a search.
+#[derive(Clone, Copy, Debug)]
+struct Sessions {
+    /// The number of writes on each of the client's successive connections.
+    writes: &'static [u8],
+    moves_max: usize,
+    elections_max: u8,
+    /// Whether a leader may run ZooKeeper.
+    has_zookeeper: bool,
+    /// Whether a ZooKeeper leader may handle a revalidation before the requests that precede it on the link.
+    overtakes: bool,
+    /// Whether a link may break between the reply to a revalidation and a dismissal that directly follows it.
+    splits_dismissal: bool,
+    bug: Option<Bug>,
+}
+
+/// A deliberate deviation from the code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Bug {
+    /// The leader accepts writes from a member that does not own the session.
+    NoOwnerCheck,
+    /// The leader logs no fence.
+    NoFence,
+    /// The leader answers a revalidation before its fence has committed.
+    ReplyBeforeFence,
+    /// A move succeeds although the client has resumed the session since.
+    MoveNotRefused,
+    /// The proxy repeats its writes without a sync.
+    MoveWithoutSync,
+    /// A member asks a ZooKeeper leader for a move while forwarded writes are unanswered.
+    MoveOvertakes,
+    /// A member reads the session's old connection until the new one is revalidated.
+    OldConnectionStaysOpen,
+    /// After an election, a member also repeats the writes that the history contains.
+    RepeatsAnsweredWrites,
+    /// A member keeps its connections when a ZooKeeper leader fails.
+    OutlivesZooKeeperLeader,
+    /// A member keeps its connections although it has missed a leader.
+    SkipsEpoch,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    /// The client abandons its connection, and sends a handshake to a member.
+    Reconnect {
+        member: u8,
+    },
+    /// The proxy does the same.
+    Move {
+        member: u8,
+    },
+    /// A member reads from a connection.
+    Read {
+        conn: u8,
+    },
+    /// The leader handles a request from a member.
+    Handle {
+        member: u8,
+        index: usize,
+    },
+    Commit,
+    /// A member handles a packet from the leader.
+    Receive {
+        member: u8,
+    },
+    /// A new leader becomes active with the first `kept` transactions.
+    Elect {
+        kept: usize,
+        is_zookeeper: bool,
+    },
+    Join {
+        member: u8,
+    },
+}
+
+impl Model for Sessions {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        let conn = Conn { member: 0, reconnects: 0, moved_after: None, stage: Stage::Open { next: 0 } };
+        let leader = |is_zookeeper| Leader { is_zookeeper, owner: Some(0), ..Leader::default() };
+        self.leader_kinds().map(|kind| State { leader: leader(kind), conns: vec![conn], ..State::default() }).collect()
+    }
+
+    fn actions(&self, state: &State, steps: &mut Vec<Step>) {
+        let moves = state.conns.iter().filter(|conn| conn.moved_after.is_some()).count();
+        for (member, follower) in (0..FOLLOWERS).zip(&state.followers) {
+            if !state.serves(member) {
+                steps.push(Step::Join { member });
+                continue;
+            }
+            if usize::from(state.reconnects()) + 1 < self.writes.len() {
+                steps.push(Step::Reconnect { member });
+            }
+            if moves < self.moves_max {
+                steps.push(Step::Move { member });
+            }
+            let revalidation = follower.requests.iter().position(|next| matches!(next, Request::Revalidate { .. }));
+            let overtaking = revalidation.filter(|index| *index > 0 && state.leader.is_zookeeper && self.overtakes);
+            let first = (!follower.requests.is_empty()).then_some(0);
+            steps.extend(first.into_iter().chain(overtaking).map(|index| Step::Handle { member, index }));
+            steps.extend((!follower.replies.is_empty()).then_some(Step::Receive { member }));
+        }
+        steps.extend((0..state.conns.len() as u8).map(|conn| Step::Read { conn }));
+        steps.extend((state.committed().len() < state.leader.log.len()).then_some(Step::Commit));
+        if state.leader.epoch < self.elections_max {
+            for kept in state.committed().len()..=state.leader.log.len() {
+                steps.extend(self.leader_kinds().map(|is_zookeeper| Step::Elect { kept, is_zookeeper }));
+            }
+        }
+    }
+
+    fn next_state(&self, state: &State, step: Step) -> Option<State> {
+        let mut next = state.clone();
+        let stage = Stage::Connecting;
+        match step {
+            Step::Reconnect { member } => {
+                next.conns.push(Conn { member, reconnects: state.reconnects() + 1, moved_after: None, stage });
+            }
+            Step::Move { member } => {
+                next.conns.push(Conn { member, reconnects: 0, moved_after: Some(state.proxy_seen), stage });
+            }
+            Step::Read { conn } => self.read(&mut next, conn)?,
+            Step::Handle { member, index } => self.on_request(&mut next, member, index),
+            Step::Commit => leading::commit(&mut next),
+            Step::Receive { member } => self.receive(&mut next, member),
+            Step::Elect { kept, is_zookeeper } => {
+                (0..FOLLOWERS).for_each(|member| self.suspend(&mut next, member));
+                let (epoch, log) = (state.leader.epoch + 1, state.leader.log[..kept].to_vec());
+                next.leader = Leader { epoch, is_zookeeper, log, committed: kept as u8, ..Leader::default() };
+            }
+            Step::Join { member } => self.join(&mut next, member),
+        }
+        // Only a later move reads this. Forgetting it merges states that behave alike.
+        if next.conns.iter().filter(|conn| conn.moved_after.is_some()).count() == self.moves_max {
+            next.proxy_seen = 0;
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Sessions>> {
+        let mut properties = vec![
+            Property::always(AT_MOST_ONCE, |_, state: &State| {
+                state.writes().enumerate().all(|(index, write)| !state.writes().take(index).any(|other| other == write))
+            }),
+            Property::always(IN_ORDER, |_, state: &State| {
+                let follows = |write: Write| Write { number: write.number + 1, ..write };
+                let is_next = |(last, write): (Write, Write)| {
+                    write == follows(last) || (write.reconnects > last.reconnects && write.number == 0)
+                };
+                state.writes().next().is_none_or(|first| first.number == 0)
+                    && state.writes().zip(state.writes().skip(1)).all(is_next)
+            }),
+            Property::always(NOT_AFTER_RESUME, |_, state: &State| {
+                !state.committed().iter().any(|txn| matches!(txn, Txn::Write { is_late: true, .. }))
+            }),
+            Property::sometimes("every write takes effect", |model: &Sessions, state: &State| {
+                state.writes().count() == usize::from(model.writes.iter().sum::<u8>())
+            }),
+            Property::sometimes("a write of an abandoned connection is refused", |_, state: &State| {
+                state.committed().iter().any(|txn| matches!(txn, Txn::Refused { .. }))
+            }),
+            Property::sometimes("a member repeats a write after an election", |_, state: &State| {
+                matches!(state.followers[0].requests[..], [Request::Touch, Request::Write { .. }, ..])
+            }),
+        ];
+        if self.moves_max > 0 {
+            properties.push(Property::sometimes("a write takes effect after a move", |_, state: &State| {
+                let is_moved = |conn: u8| state.conns[usize::from(conn)].moved_after.is_some();
+                state.committed().iter().any(|txn| matches!(txn, Txn::Write { conn, .. } if is_moved(*conn)))
+            }));
+        }
+        properties
+    }
+}
+
+impl Sessions {
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    /// Returns the possible values of `is_zookeeper`.
+    fn leader_kinds(&self) -> impl Iterator<Item = bool> {
+        [false].into_iter().chain(self.has_zookeeper.then_some(true))
+    }
+}

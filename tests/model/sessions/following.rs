@@ -1,0 +1,163 @@
+//! A follower's steps, as in `learning.rs` and `suspension.rs` of `src/server/replica/member`.
+
+use super::state::{Reply, Request, Stage, State, Txn, Write};
+use super::{Bug, Sessions};
+
+impl Sessions {
+    /// Reads the next handshake or write from a connection.
+    pub(super) fn read(&self, state: &mut State, conn: u8) -> Option<()> {
+        let member = state.conn(conn).member;
+        state.serves(member).then_some(())?;
+        match state.conn(conn).stage {
+            Stage::Connecting => self.on_handshake(state, member, conn),
+            Stage::Open { next } => {
+                let write = Write { reconnects: state.conn(conn).reconnects, number: next };
+                (next < self.writes[usize::from(write.reconnects)]).then_some(())?;
+                state.conn(conn).stage = Stage::Open { next: next + 1 };
+                forward(state, member, conn, write);
+            }
+            Stage::Revalidating | Stage::Syncing | Stage::Closed => return None,
+        }
+        Some(())
+    }
+
+    fn on_handshake(&self, state: &mut State, member: u8, conn: u8) {
+        state.conn(conn).stage = Stage::Closed;
+        let applied = state.follower(member).applied.into();
+        if self.refuses_move(state, conn, applied) {
+            return;
+        }
+        if !self.has(Bug::OldConnectionStaysOpen) {
+            evict(state, member);
+        }
+        let is_overtaking = state.leader.is_zookeeper && !state.follower(member).forwarded.is_empty();
+        if is_overtaking && state.conn(conn).moved_after.is_some() && !self.has(Bug::MoveOvertakes) {
+            return;
+        }
+        state.conn(conn).stage = Stage::Revalidating;
+        state.follower(member).requests.push(Request::Revalidate { conn });
+    }
+
+    /// Handles the next packet from the leader.
+    pub(super) fn receive(&self, state: &mut State, member: u8) {
+        match state.follower(member).replies.remove(0) {
+            Reply::Commit { len } => apply(state, member, len, false),
+            Reply::Dismiss => evict(state, member),
+            Reply::Revalidated { conn, is_valid: false } => state.conn(conn).stage = Stage::Closed,
+            Reply::Revalidated { conn, is_valid: true } => {
+                self.on_revalidated(state, member, conn);
+                if !self.splits_dismissal && state.follower(member).replies.first() == Some(&Reply::Dismiss) {
+                    self.receive(state, member);
+                }
+            }
+            Reply::Synced { conn } if state.conn(conn).stage == Stage::Syncing => resend(state, member, conn),
+            Reply::Synced { .. } => {}
+        }
+    }
+
+    fn on_revalidated(&self, state: &mut State, member: u8, conn: u8) {
+        evict(state, member);
+        let reconnects = state.conn(conn).reconnects;
+        if state.conn(conn).moved_after.is_none() {
+            // The client sends nothing on a connection that it has abandoned during the handshake.
+            if reconnects == state.reconnects() {
+                state.resumed[usize::from(member)] = reconnects;
+                state.conn(conn).stage = Stage::Open { next: 0 };
+            } else {
+                state.conn(conn).stage = Stage::Open { next: u8::MAX };
+            }
+        } else if self.has(Bug::MoveWithoutSync) {
+            resend(state, member, conn);
+        } else {
+            state.conn(conn).stage = Stage::Syncing;
+            state.follower(member).requests.push(Request::Sync { conn });
+        }
+    }
+
+    /// Handles the loss of the leader.
+    pub(super) fn suspend(&self, state: &mut State, member: u8) {
+        state.follower(member).requests.clear();
+        state.follower(member).replies.clear();
+        for conn in state.conns.iter_mut().filter(|conn| conn.member == member && conn.stage == Stage::Revalidating) {
+            conn.stage = Stage::Closed;
+        }
+        if state.serves(member) && state.leader.is_zookeeper && !self.has(Bug::OutlivesZooKeeperLeader) {
+            abandon(state, member);
+        }
+    }
+
+    /// Applies the new leader's history, and forwards the unanswered requests again.
+    pub(super) fn join(&self, state: &mut State, member: u8) {
+        let served_epoch =
+            std::mem::replace(&mut state.followers[usize::from(member)].served_epoch, state.leader.epoch);
+        if served_epoch + 1 != state.leader.epoch && !self.has(Bug::SkipsEpoch) {
+            abandon(state, member);
+        }
+        let before = state.follower(member).forwarded.clone();
+        apply(state, member, state.leader.committed, true);
+        let after = std::mem::take(&mut state.follower(member).forwarded);
+        let Some(owner) = state.owner_on(member) else { return };
+        state.follower(member).requests.push(Request::Touch);
+        if state.conn(owner).stage == Stage::Syncing {
+            state.follower(member).requests.push(Request::Sync { conn: owner });
+        }
+        let unanswered = if self.has(Bug::RepeatsAnsweredWrites) { before } else { after };
+        for (conn, write) in unanswered.into_iter().filter(|(conn, _)| *conn == owner) {
+            forward(state, member, conn, write);
+        }
+    }
+}
+
+fn forward(state: &mut State, member: u8, conn: u8, write: Write) {
+    let follower = state.follower(member);
+    follower.forwarded.push((conn, write));
+    follower.requests.push(Request::Write { conn, write });
+}
+
+/// Ends a move: the proxy sends the writes for which the member has no result.
+fn resend(state: &mut State, member: u8, conn: u8) {
+    let mut next = u8::MAX;
+    if state.is_read_by_proxy(conn) {
+        state.proxy_seen = state.follower(member).applied;
+        let applied = &state.leader.log[..state.proxy_seen.into()];
+        next =
+            applied.iter().filter(|txn| matches!(txn, Txn::Write { write, .. } if write.reconnects == 0)).count() as u8;
+    }
+    state.conn(conn).stage = Stage::Open { next };
+}
+
+/// Applies the first `len` transactions, and matches them with the forwarded writes.
+fn apply(state: &mut State, member: u8, len: u8, is_suspended: bool) {
+    for index in state.follower(member).applied..len {
+        let oldest = state.follower(member).forwarded.first().copied();
+        match state.leader.log[usize::from(index)] {
+            Txn::Write { conn, write, .. } if oldest == Some((conn, write)) => {
+                state.follower(member).forwarded.remove(0);
+            }
+            Txn::Refused { conn, write } if oldest == Some((conn, write)) => abandon(state, member),
+            Txn::Write { .. } | Txn::Refused { .. } if is_suspended => abandon(state, member),
+            Txn::Fence { member: named, .. } if named != member => abandon(state, member),
+            _ => {}
+        }
+        if let Some(owner) = state.owner_on(member)
+            && state.is_read_by_proxy(owner)
+            && state.conn(owner).stage != Stage::Syncing
+        {
+            state.proxy_seen = index + 1;
+        }
+    }
+    state.follower(member).applied = len;
+}
+
+/// Closes the connection that owns the session on a member.
+fn evict(state: &mut State, member: u8) {
+    if let Some(conn) = state.owner_on(member) {
+        state.conn(conn).stage = Stage::Closed;
+    }
+}
+
+/// Closes that connection, and stops waiting for the results of the forwarded writes.
+fn abandon(state: &mut State, member: u8) {
+    evict(state, member);
+    state.follower(member).forwarded.clear();
+}

@@ -1,0 +1,164 @@
+//! The state of one session: its connections, two followers, their links, and the leader.
+
+/// The number of followers.
+pub const FOLLOWERS: u8 = 2;
+
+/// A write of the session. The client issues writes in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Write {
+    /// How often the client had reconnected when it issued the write.
+    pub reconnects: u8,
+    pub number: u8,
+}
+
+/// A transaction of the session. `conn` is an index into [`State::conns`], and takes the place of the cxid.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Txn {
+    /// `is_late` is for the properties: the client had already resumed its session on the other member.
+    Write {
+        conn: u8,
+        write: Write,
+        is_late: bool,
+    },
+    /// A write that failed with SESSIONMOVED.
+    Refused {
+        conn: u8,
+        write: Write,
+    },
+    Fence {
+        member: u8,
+        is_by_client: bool,
+    },
+}
+
+/// A packet from a follower to the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Request {
+    Write {
+        conn: u8,
+        write: Write,
+    },
+    Revalidate {
+        conn: u8,
+    },
+    Sync {
+        conn: u8,
+    },
+    /// Reports the session as active, which claims it if it has no owner.
+    Touch,
+}
+
+/// A packet from the leader to a follower.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Reply {
+    Commit { len: u8 },
+    Revalidated { conn: u8, is_valid: bool },
+    Synced { conn: u8 },
+    Dismiss,
+}
+
+/// A connection's progress, as its member sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Stage {
+    /// The member has not read the handshake yet.
+    Connecting,
+    Revalidating,
+    /// The proxy waits for its sync.
+    Syncing,
+    /// The member reads the write with this number next.
+    Open {
+        next: u8,
+    },
+    Closed,
+}
+
+/// A connection of the client or the proxy. A member does not notice that it was abandoned.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Conn {
+    pub member: u8,
+    pub reconnects: u8,
+    /// For a proxy's move, the number of transactions that the proxy had seen.
+    pub moved_after: Option<u8>,
+    pub stage: Stage,
+}
+
+/// A follower, and both directions of its link.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Follower {
+    /// The epoch of the leader under which it last served.
+    pub served_epoch: u8,
+    pub applied: u8,
+    /// The forwarded writes whose transactions have not arrived, each with its connection.
+    pub forwarded: Vec<(u8, Write)>,
+    pub requests: Vec<Request>,
+    pub replies: Vec<Reply>,
+}
+
+/// The current leader. It has no clients of its own.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Leader {
+    pub epoch: u8,
+    pub is_zookeeper: bool,
+    pub log: Vec<Txn>,
+    pub committed: u8,
+    pub owner: Option<u8>,
+    /// The replies that wait for the next commit, each with its follower.
+    pub waiting: Vec<(u8, Reply)>,
+}
+
+/// Everything that the model tracks.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct State {
+    pub leader: Leader,
+    pub followers: [Follower; FOLLOWERS as usize],
+    pub conns: Vec<Conn>,
+    /// The number of transactions that the proxy has seen on its connection.
+    pub proxy_seen: u8,
+    /// For each member, the last reconnect that the client has completed there. Only the properties depend on it.
+    pub resumed: [u8; FOLLOWERS as usize],
+}
+
+impl State {
+    pub fn follower(&mut self, member: u8) -> &mut Follower {
+        &mut self.followers[usize::from(member)]
+    }
+
+    pub fn conn(&mut self, conn: u8) -> &mut Conn {
+        &mut self.conns[usize::from(conn)]
+    }
+
+    pub fn serves(&self, member: u8) -> bool {
+        self.followers[usize::from(member)].served_epoch == self.leader.epoch
+    }
+
+    /// Returns the connection that owns the session on a member.
+    pub fn owner_on(&self, member: u8) -> Option<u8> {
+        let owns = |conn: &Conn| conn.member == member && matches!(conn.stage, Stage::Syncing | Stage::Open { .. });
+        self.conns.iter().position(owns).map(|conn| conn as u8)
+    }
+
+    /// Returns how often the client has reconnected.
+    pub fn reconnects(&self) -> u8 {
+        self.conns.iter().map(|conn| conn.reconnects).max().unwrap_or(0)
+    }
+
+    /// Returns whether `conn` is the newest connection with the client's first writes. The proxy reads no other.
+    pub fn is_read_by_proxy(&self, conn: u8) -> bool {
+        self.conns.iter().rposition(|conn| conn.reconnects == 0) == Some(conn.into())
+    }
+
+    /// Returns whether a client's fence among the first `len` transactions refuses the move of `conn`.
+    pub fn is_superseded(&self, conn: u8, len: usize) -> bool {
+        let Some(seen) = self.conns[usize::from(conn)].moved_after else { return false };
+        self.leader.log[..len].iter().skip(seen.into()).any(|txn| matches!(txn, Txn::Fence { is_by_client: true, .. }))
+    }
+
+    pub fn committed(&self) -> &[Txn] {
+        &self.leader.log[..self.leader.committed.into()]
+    }
+
+    /// Returns the writes that have taken effect, in their order.
+    pub fn writes(&self) -> impl Iterator<Item = Write> + Clone {
+        self.committed().iter().filter_map(|txn| if let Txn::Write { write, .. } = txn { Some(*write) } else { None })
+    }
+}

@@ -1,0 +1,123 @@
+//! The searches of the model of a session.
+
+use super::{AT_MOST_ONCE, Bug, IN_ORDER, NOT_AFTER_RESUME, Sessions};
+use crate::search::{assert_safe, assert_violates};
+
+/// The client reconnects once, while its proxy moves the session once. All leaders run Ringkeeper.
+const RACE: Sessions = Sessions {
+    writes: &[2, 1],
+    moves_max: 1,
+    elections_max: 1,
+    has_zookeeper: false,
+    overtakes: true,
+    splits_dismissal: false,
+    bug: None,
+};
+/// The client reconnects twice, without a proxy.
+const RECONNECTS: Sessions = Sessions { writes: &[1, 1, 1], moves_max: 0, splits_dismissal: true, ..RACE };
+/// The client reconnects once, and any of three leaders may run ZooKeeper.
+const MIXED_RECONNECT: Sessions = Sessions { writes: &[2, 1], elections_max: 2, has_zookeeper: true, ..RECONNECTS };
+/// The proxy moves the session twice, and either of two leaders may run ZooKeeper.
+const MIXED_MOVES: Sessions =
+    Sessions { writes: &[2], moves_max: 2, elections_max: 1, overtakes: false, ..MIXED_RECONNECT };
+/// The same with a single write, which a revalidation may overtake.
+const OVERTAKING_MOVES: Sessions = Sessions { writes: &[1], overtakes: true, ..MIXED_MOVES };
+
+#[test]
+fn a_move_that_races_with_a_reconnect_is_safe() {
+    assert_safe(RACE, 429_021);
+}
+
+#[test]
+fn two_reconnects_are_safe() {
+    assert_safe(RECONNECTS, 40_605);
+}
+
+#[test]
+fn one_reconnect_is_safe_under_any_leaders() {
+    assert_safe(MIXED_RECONNECT, 23_124);
+}
+
+#[test]
+fn moves_are_safe_if_requests_keep_their_order() {
+    assert_safe(MIXED_MOVES, 790_796);
+}
+
+#[test]
+fn moves_with_one_pending_write_are_safe_under_any_leaders() {
+    assert_safe(OVERTAKING_MOVES, 73_930);
+}
+
+/// The exception in docs/reference/proxy.md.
+#[test]
+fn a_zookeeper_leader_lets_a_proxy_take_a_session_back() {
+    assert_violates(Sessions { has_zookeeper: true, elections_max: 0, overtakes: false, ..RACE }, NOT_AFTER_RESUME);
+}
+
+/// A known fault, which README.md describes.
+#[test]
+fn a_move_can_overtake_a_discarded_write_under_a_zookeeper_leader() {
+    assert_violates(Sessions { overtakes: true, ..MIXED_MOVES }, IN_ORDER);
+}
+
+/// A known fault, which README.md describes.
+#[test]
+fn a_reconnect_can_overtake_a_write_under_a_zookeeper_leader() {
+    assert_violates(Sessions { has_zookeeper: true, elections_max: 0, ..RECONNECTS }, IN_ORDER);
+}
+
+/// A known fault, which README.md describes.
+#[test]
+fn a_lost_dismissal_lets_a_proxy_take_a_session_back() {
+    assert_violates(Sessions { splits_dismissal: true, ..RACE }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_write_from_a_former_owner_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::NoOwnerCheck), ..RACE }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_missing_fence_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::NoFence), ..RECONNECTS }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_reply_before_its_fence_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::ReplyBeforeFence), ..RECONNECTS }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_move_after_a_reconnect_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::MoveNotRefused), ..RACE }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_move_without_a_sync_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::MoveWithoutSync), ..RACE }, AT_MOST_ONCE);
+}
+
+#[test]
+fn a_move_that_overtakes_a_write_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::MoveOvertakes), ..OVERTAKING_MOVES }, AT_MOST_ONCE);
+}
+
+#[test]
+fn reading_a_replaced_connection_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::OldConnectionStaysOpen), ..RECONNECTS }, IN_ORDER);
+}
+
+#[test]
+fn repeating_an_answered_write_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::RepeatsAnsweredWrites), ..RACE }, AT_MOST_ONCE);
+}
+
+#[test]
+fn a_connection_that_outlives_a_zookeeper_leader_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::OutlivesZooKeeperLeader), ..MIXED_RECONNECT }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_connection_that_skips_an_epoch_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::SkipsEpoch), ..MIXED_RECONNECT }, NOT_AFTER_RESUME);
+}
