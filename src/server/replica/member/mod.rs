@@ -287,6 +287,8 @@ impl Replica {
 
     /// Passes an input to the Zab peer and executes the resulting actions.
     fn drive_peer(&mut self, now: Now, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
+        // A notification can arrive before the first tick, and elect this member at once.
+        self.apply_first_config(now);
         let member = self.member_mut();
         let mut out = Outbox::new();
         let clock = member.now(now);

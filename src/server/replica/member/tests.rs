@@ -48,11 +48,17 @@ const ORIGIN: ClientConn = ClientConn { core: 0, conn: ConnId { slot: 0, generat
 
 impl Harness {
     fn new(config: &str, local_sessions: LocalSessions, read_only_after_ms: Option<i64>) -> Harness {
+        Harness::with(config, |parts| {
+            (parts.local_sessions, parts.read_only_after_ms) = (local_sessions, read_only_after_ms)
+        })
+    }
+
+    fn with(config: &str, adjust: impl FnOnce(&mut MemberParts)) -> Harness {
         let ((serve, to_serve), (log, to_log), (link, to_link)) =
             (near(Rc::default()), near(Rc::default()), near(Rc::default()));
         let shared = Arc::new(Shared::new(1, 0));
         let limits = ZabLimits { tick_ms: TICK_MS, hello_ms: HELLO_MS, ..ZabLimits::default() };
-        let member = MemberParts {
+        let mut member = MemberParts {
             me: Sid::new(1),
             is_dynamic: false,
             committed: None,
@@ -63,14 +69,15 @@ impl Harness {
             epochs: Epochs::default(),
             packet_limits: proto::quorum::Limits { data_len_max: 1 << 20 },
             dial_timeout_ms: 500,
-            local_sessions,
-            read_only_after_ms,
+            local_sessions: LocalSessions::Never,
+            read_only_after_ms: None,
             first_counter: 0,
             new_id: EnsembleId::new(1),
             may_begin: true,
             stop: Stop::default(),
             link,
         };
+        adjust(&mut member);
         let parts = ReplicaParts {
             tree: Rc::new(RefCell::new(Tree::new(7, TreeOptions::default()))),
             applies: true,
@@ -455,4 +462,14 @@ fn silent_connections_time_out_on_both_ports() {
     assert_eq!(stand(HELLO_MS), (true, true));
     assert_eq!(stand(10), (false, true));
     assert_eq!(stand(incoming::IDENTIFY_TIMEOUT_MS), (false, false));
+}
+
+/// Regression: the only voter was elected before its first tick, and put its stale configured list in `/zookeeper/config`.
+#[test]
+fn the_stored_list_applies_before_the_peer_handles_anything() {
+    let stored = Arc::new(EnsembleConfig::parse("server.1=a:1:2\nversion=100000005").expect("a list"));
+    let mut bench =
+        Harness::with(THREE, |parts| (parts.is_dynamic, parts.committed) = (true, Some(Arc::clone(&stored))));
+    bench.replica.drive_peer(bench.now(), |_, _, _| {});
+    assert_eq!(*bench.replica.member_mut().config_text, stored.to_text());
 }
