@@ -28,10 +28,6 @@ struct Sessions {
     elections_max: u8,
     /// Whether a leader may run ZooKeeper.
     has_zookeeper: bool,
-    /// Whether a ZooKeeper leader may handle a revalidation before the requests that precede it on the link.
-    overtakes: bool,
-    /// Whether a link may break between the reply to a revalidation and a dismissal that directly follows it.
-    splits_dismissal: bool,
     bug: Option<Bug>,
 }
 
@@ -50,6 +46,12 @@ enum Bug {
     MoveWithoutSync,
     /// A member asks a ZooKeeper leader for a move while forwarded writes are unanswered.
     MoveOvertakes,
+    /// A member sends a client's revalidation to a ZooKeeper leader without a sync.
+    ResumeOvertakes,
+    /// A member sends no sync for forwarded writes that it has discarded.
+    ForgetsDiscards,
+    /// The leader accepts a move although the session has moved on while the reply waited.
+    AcceptsLateMove,
     /// A member reads the session's old connection until the new one is revalidated.
     OldConnectionStaysOpen,
     /// After an election, a member also repeats the writes that the history contains.
@@ -117,8 +119,9 @@ impl Model for Sessions {
             if moves < self.moves_max {
                 steps.push(Step::Move { member });
             }
-            let revalidation = follower.requests.iter().position(|next| matches!(next, Request::Revalidate { .. }));
-            let overtaking = revalidation.filter(|index| *index > 0 && state.leader.is_zookeeper && self.overtakes);
+            let revalidation =
+                follower.requests.iter().position(|next| matches!(next, Request::Revalidate { after_sync: false, .. }));
+            let overtaking = revalidation.filter(|index| *index > 0 && state.leader.is_zookeeper);
             let first = (!follower.requests.is_empty()).then_some(0);
             steps.extend(first.into_iter().chain(overtaking).map(|index| Step::Handle { member, index }));
             steps.extend((!follower.replies.is_empty()).then_some(Step::Receive { member }));
@@ -144,7 +147,7 @@ impl Model for Sessions {
             }
             Step::Read { conn } => self.read(&mut next, conn)?,
             Step::Handle { member, index } => self.on_request(&mut next, member, index),
-            Step::Commit => leading::commit(&mut next),
+            Step::Commit => self.commit(&mut next),
             Step::Receive { member } => self.receive(&mut next, member),
             Step::Elect { kept, is_zookeeper } => {
                 (0..FOLLOWERS).for_each(|member| self.suspend(&mut next, member));

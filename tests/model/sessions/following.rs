@@ -35,7 +35,11 @@ impl Sessions {
             return;
         }
         state.conn(conn).stage = Stage::Revalidating;
-        state.follower(member).requests.push(Request::Revalidate { conn });
+        let is_move = state.conn(conn).moved_after.is_some();
+        let has_discarded = state.follower(member).has_discarded && !self.has(Bug::ForgetsDiscards);
+        let after_sync = (is_overtaking || has_discarded)
+            && !self.has(if is_move { Bug::MoveOvertakes } else { Bug::ResumeOvertakes });
+        state.follower(member).requests.push(Request::Revalidate { conn, after_sync });
     }
 
     /// Handles the next packet from the leader.
@@ -44,12 +48,7 @@ impl Sessions {
             Reply::Commit { len } => apply(state, member, len, false),
             Reply::Dismiss => evict(state, member),
             Reply::Revalidated { conn, is_valid: false } => state.conn(conn).stage = Stage::Closed,
-            Reply::Revalidated { conn, is_valid: true } => {
-                self.on_revalidated(state, member, conn);
-                if !self.splits_dismissal && state.follower(member).replies.first() == Some(&Reply::Dismiss) {
-                    self.receive(state, member);
-                }
-            }
+            Reply::Revalidated { conn, is_valid: true } => self.on_revalidated(state, member, conn),
             Reply::Synced { conn } if state.conn(conn).stage == Stage::Syncing => resend(state, member, conn),
             Reply::Synced { .. } => {}
         }
@@ -84,6 +83,7 @@ impl Sessions {
         if state.serves(member) && state.leader.is_zookeeper && !self.has(Bug::OutlivesZooKeeperLeader) {
             abandon(state, member);
         }
+        state.follower(member).has_discarded = false;
     }
 
     /// Applies the new leader's history, and forwards the unanswered requests again.
@@ -159,5 +159,8 @@ fn evict(state: &mut State, member: u8) {
 /// Closes that connection, and stops waiting for the results of the forwarded writes.
 fn abandon(state: &mut State, member: u8) {
     evict(state, member);
-    state.follower(member).forwarded.clear();
+    let is_zookeeper = state.leader.is_zookeeper;
+    let follower = state.follower(member);
+    follower.has_discarded |= is_zookeeper && !follower.forwarded.is_empty();
+    follower.forwarded.clear();
 }

@@ -18,10 +18,10 @@ impl Sessions {
                     false => Txn::Refused { conn, write },
                 });
             }
-            Request::Revalidate { conn } => self.on_revalidate(state, member, conn),
+            Request::Revalidate { conn, .. } => self.on_revalidate(state, member, conn),
             Request::Sync { conn } => {
                 let is_waiting = state.committed().len() < state.leader.log.len();
-                reply(state, member, Reply::Synced { conn }, is_waiting);
+                self.reply(state, member, Reply::Synced { conn }, is_waiting);
             }
             Request::Touch if *state.leader.owner.get_or_insert(member) != member => dismiss(state, member),
             Request::Touch => {}
@@ -42,37 +42,47 @@ impl Sessions {
             }
         }
         let has_fence = state.leader.log[state.committed().len()..].iter().any(|txn| matches!(txn, Txn::Fence { .. }));
-        reply(state, member, Reply::Revalidated { conn, is_valid }, has_fence && !self.has(Bug::ReplyBeforeFence));
+        self.reply(state, member, Reply::Revalidated { conn, is_valid }, has_fence && !self.has(Bug::ReplyBeforeFence));
     }
 
     pub(super) fn refuses_move(&self, state: &State, conn: u8, len: usize) -> bool {
         state.is_superseded(conn, len) && !self.has(Bug::MoveNotRefused)
     }
-}
 
-/// Commits all proposals. The COMMIT is sent before the replies that have waited for it.
-pub(super) fn commit(state: &mut State) {
-    let len = state.leader.log.len() as u8;
-    state.leader.committed = len;
-    for member in 0..FOLLOWERS {
-        if state.serves(member) {
-            let replies = &mut state.follower(member).replies;
-            replies.pop_if(|last| matches!(last, Reply::Commit { .. }));
-            replies.push(Reply::Commit { len });
+    /// Commits all proposals. The COMMIT is sent before the replies that have waited for it.
+    pub(super) fn commit(&self, state: &mut State) {
+        let len = state.leader.log.len() as u8;
+        state.leader.committed = len;
+        for member in 0..FOLLOWERS {
+            if state.serves(member) {
+                let replies = &mut state.follower(member).replies;
+                replies.pop_if(|last| matches!(last, Reply::Commit { .. }));
+                replies.push(Reply::Commit { len });
+            }
+        }
+        for (member, packet) in std::mem::take(&mut state.leader.waiting) {
+            self.reply(state, member, packet, false);
         }
     }
-    for (member, packet) in std::mem::take(&mut state.leader.waiting) {
-        reply(state, member, packet, false);
-    }
-}
 
-fn reply(state: &mut State, member: u8, packet: Reply, is_waiting: bool) {
-    if is_waiting {
-        return state.leader.waiting.push((member, packet));
-    }
-    state.follower(member).replies.push(packet);
-    if matches!(packet, Reply::Revalidated { is_valid: true, .. }) && state.leader.owner != Some(member) {
-        dismiss(state, member);
+    fn reply(&self, state: &mut State, member: u8, packet: Reply, is_waiting: bool) {
+        if is_waiting {
+            return state.leader.waiting.push((member, packet));
+        }
+        let packet = match packet {
+            Reply::Revalidated { conn, .. }
+                if state.leader.owner != Some(member)
+                    && state.conn(conn).moved_after.is_some()
+                    && !self.has(Bug::AcceptsLateMove) =>
+            {
+                Reply::Revalidated { conn, is_valid: false }
+            }
+            packet => packet,
+        };
+        state.follower(member).replies.push(packet);
+        if matches!(packet, Reply::Revalidated { is_valid: true, .. }) && state.leader.owner != Some(member) {
+            dismiss(state, member);
+        }
     }
 }
 

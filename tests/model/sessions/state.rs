@@ -38,8 +38,10 @@ pub enum Request {
         conn: u8,
         write: Write,
     },
+    /// With `after_sync`, the member sends it only when the leader has handled all earlier requests.
     Revalidate {
         conn: u8,
+        after_sync: bool,
     },
     Sync {
         conn: u8,
@@ -90,6 +92,8 @@ pub struct Follower {
     pub applied: u8,
     /// The forwarded writes whose transactions have not arrived, each with its connection.
     pub forwarded: Vec<(u8, Write)>,
+    /// Whether it has discarded a write that it forwarded to the current ZooKeeper leader.
+    pub has_discarded: bool,
     pub requests: Vec<Request>,
     pub replies: Vec<Reply>,
 }

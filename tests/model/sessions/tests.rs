@@ -4,24 +4,15 @@ use super::{AT_MOST_ONCE, Bug, IN_ORDER, NOT_AFTER_RESUME, Sessions};
 use crate::search::{assert_safe, assert_violates};
 
 /// The client reconnects once, while its proxy moves the session once. All leaders run Ringkeeper.
-const RACE: Sessions = Sessions {
-    writes: &[2, 1],
-    moves_max: 1,
-    elections_max: 1,
-    has_zookeeper: false,
-    overtakes: true,
-    splits_dismissal: false,
-    bug: None,
-};
+const RACE: Sessions = Sessions { writes: &[2, 1], moves_max: 1, elections_max: 1, has_zookeeper: false, bug: None };
 /// The client reconnects twice, without a proxy.
-const RECONNECTS: Sessions = Sessions { writes: &[1, 1, 1], moves_max: 0, splits_dismissal: true, ..RACE };
+const RECONNECTS: Sessions = Sessions { writes: &[1, 1, 1], moves_max: 0, ..RACE };
+/// The same, and either of two leaders may run ZooKeeper.
+const ZOOKEEPER_RECONNECTS: Sessions = Sessions { has_zookeeper: true, ..RECONNECTS };
 /// The client reconnects once, and any of three leaders may run ZooKeeper.
 const MIXED_RECONNECT: Sessions = Sessions { writes: &[2, 1], elections_max: 2, has_zookeeper: true, ..RECONNECTS };
 /// The proxy moves the session twice, and either of two leaders may run ZooKeeper.
-const MIXED_MOVES: Sessions =
-    Sessions { writes: &[2], moves_max: 2, elections_max: 1, overtakes: false, ..MIXED_RECONNECT };
-/// The same with a single write, which a revalidation may overtake.
-const OVERTAKING_MOVES: Sessions = Sessions { writes: &[1], overtakes: true, ..MIXED_MOVES };
+const MIXED_MOVES: Sessions = Sessions { writes: &[2], moves_max: 2, elections_max: 1, ..MIXED_RECONNECT };
 
 #[test]
 fn a_move_that_races_with_a_reconnect_is_safe() {
@@ -34,42 +25,39 @@ fn two_reconnects_are_safe() {
 }
 
 #[test]
+fn two_reconnects_are_safe_under_any_leaders() {
+    assert_safe(ZOOKEEPER_RECONNECTS, 76_225);
+}
+
+#[test]
 fn one_reconnect_is_safe_under_any_leaders() {
-    assert_safe(MIXED_RECONNECT, 23_124);
+    assert_safe(MIXED_RECONNECT, 23_743);
 }
 
 #[test]
-fn moves_are_safe_if_requests_keep_their_order() {
-    assert_safe(MIXED_MOVES, 790_796);
-}
-
-#[test]
-fn moves_with_one_pending_write_are_safe_under_any_leaders() {
-    assert_safe(OVERTAKING_MOVES, 73_930);
+fn two_moves_are_safe_under_any_leaders() {
+    assert_safe(MIXED_MOVES, 828_291);
 }
 
 /// The exception in docs/reference/proxy.md.
 #[test]
 fn a_zookeeper_leader_lets_a_proxy_take_a_session_back() {
-    assert_violates(Sessions { has_zookeeper: true, elections_max: 0, overtakes: false, ..RACE }, NOT_AFTER_RESUME);
+    assert_violates(Sessions { has_zookeeper: true, elections_max: 0, ..RACE }, NOT_AFTER_RESUME);
 }
 
-/// A known fault, which README.md describes.
 #[test]
-fn a_move_can_overtake_a_discarded_write_under_a_zookeeper_leader() {
-    assert_violates(Sessions { overtakes: true, ..MIXED_MOVES }, IN_ORDER);
+fn a_move_that_overtakes_a_discarded_write_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::ForgetsDiscards), ..MIXED_MOVES }, IN_ORDER);
 }
 
-/// A known fault, which README.md describes.
 #[test]
-fn a_reconnect_can_overtake_a_write_under_a_zookeeper_leader() {
-    assert_violates(Sessions { has_zookeeper: true, elections_max: 0, ..RECONNECTS }, IN_ORDER);
+fn a_reconnect_that_overtakes_a_write_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::ResumeOvertakes), ..ZOOKEEPER_RECONNECTS }, IN_ORDER);
 }
 
-/// A known fault, which README.md describes.
 #[test]
-fn a_lost_dismissal_lets_a_proxy_take_a_session_back() {
-    assert_violates(Sessions { splits_dismissal: true, ..RACE }, NOT_AFTER_RESUME);
+fn a_move_that_is_accepted_too_late_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::AcceptsLateMove), ..RACE }, NOT_AFTER_RESUME);
 }
 
 #[test]
@@ -99,7 +87,7 @@ fn a_move_without_a_sync_is_found() {
 
 #[test]
 fn a_move_that_overtakes_a_write_is_found() {
-    assert_violates(Sessions { bug: Some(Bug::MoveOvertakes), ..OVERTAKING_MOVES }, AT_MOST_ONCE);
+    assert_violates(Sessions { bug: Some(Bug::MoveOvertakes), writes: &[1], ..MIXED_MOVES }, AT_MOST_ONCE);
 }
 
 #[test]

@@ -78,6 +78,8 @@ pub struct Clients {
     pub touched: HashMap<SessionId, i32>,
     /// Whether the clients are served under a ZooKeeper leader, which logs no fence when a session moves.
     pub is_unfenced: bool,
+    /// Whether a forwarded request was discarded, so that the leader may hold requests that `forwarded` lacks.
+    has_discarded: bool,
 }
 
 impl Clients {
@@ -123,7 +125,13 @@ impl Clients {
 
     /// Forgets the forwarded requests of a session, and returns those that a client waits for.
     pub fn discard_forwarded(&mut self, session: SessionId) -> Vec<ReplyTo> {
+        self.has_discarded |= self.forwarded.contains_key(&session);
         self.forwarded.remove(&session).into_iter().flatten().filter_map(|(_, op)| op.asked()).collect()
+    }
+
+    /// Returns whether the leader may not have handled a request of the session that this member has forwarded.
+    pub fn may_have_queued(&self, session: SessionId) -> bool {
+        self.has_discarded || self.forwarded.contains_key(&session)
     }
 
     /// Whether any forwarded request is pending.

@@ -48,6 +48,8 @@ pub enum ResumeReply {
         link: LinkId,
         /// Whether the session is open.
         is_valid: bool,
+        /// Whether a proxy moves the session.
+        is_move: bool,
     },
 }
 
@@ -116,10 +118,14 @@ impl Replica {
     fn send_resume_reply(&mut self, session: SessionId, reply: ResumeReply) {
         match reply {
             ResumeReply::Attached(origin) => self.attach_after(None, session, origin),
-            ResumeReply::Revalidated { link, is_valid } => {
-                self.member_mut().connections.send(link, &PeerPacket::Revalidated { session, is_valid });
+            ResumeReply::Revalidated { link, is_valid, is_move } => {
                 // The session may have moved on while the reply waited. The learner then had no connection to close.
-                if is_valid && self.owners.get(&session) != Some(&SessionOwner::There(link)) {
+                let has_moved_on = self.owners.get(&session) != Some(&SessionOwner::There(link));
+                // A dismissal can be lost, and only a proxy still sends writes on such a connection. A client would take
+                // a refusal for the end of its session.
+                let is_valid = is_valid && !(has_moved_on && is_move);
+                self.member_mut().connections.send(link, &PeerPacket::Revalidated { session, is_valid });
+                if is_valid && has_moved_on {
                     self.dismiss(link, session);
                 }
             }

@@ -74,7 +74,8 @@ impl Replica {
         if is_valid {
             self.move_session(resumption, SessionOwner::There(link), now);
         }
-        self.reply_after_fences(session, ResumeReply::Revalidated { link, is_valid });
+        let is_move = resumption.moved_after.is_some();
+        self.reply_after_fences(session, ResumeReply::Revalidated { link, is_valid, is_move });
     }
 
     /// Whether the learner on `link` is about to lose this leader, so that its requests are dropped. A Java learner

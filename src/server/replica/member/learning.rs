@@ -21,6 +21,7 @@ use zab::outbox::ServingState;
 use super::Member;
 use super::clients::{Attaching, Clients, ForwardedOp, Match};
 use super::fence::FencedReplies;
+use super::sync::SyncWaiter;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToReplica, ToServe, Write};
 use crate::replica::{Replica, Resumption, SessionOwner};
 
@@ -31,6 +32,13 @@ impl Member {
         self.clients = Clients::default();
         self.syncs.forget();
         self.fenced = FencedReplies::default();
+    }
+
+    /// Asks the leader whether a session is open, and to give it to this member.
+    pub(super) fn send_revalidation(&mut self, Resumption { session, timeout_ms, moved_after }: Resumption) {
+        let ServingState::Learning { link, .. } = self.standing else { return };
+        let moved_after = moved_after.filter(|_| self.heartbeats.is_leader_ringkeeper);
+        self.connections.send(link, &PeerPacket::Revalidate { session, timeout_ms, moved_after });
     }
 
     pub(super) fn forward(&mut self, request: ForwardedRequest) {
@@ -79,17 +87,20 @@ impl Replica {
                 // another member. Forwarded after the revalidation, they would be accepted out of order.
                 self.evict_owner(session);
                 let member = self.member_mut();
-                // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that the
-                // proxy has already repeated through another member.
-                let is_overtaking = member.clients.is_unfenced && member.clients.waiting_since(session).is_some();
-                if is_overtaking && moved_after.is_some() {
+                // A proxy does not wait for a busy ZooKeeper leader, but tries another member.
+                let is_busy = member.clients.is_unfenced && member.clients.waiting_since(session).is_some();
+                if is_busy && moved_after.is_some() {
                     return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
                 }
-                let ServingState::Learning { link, .. } = member.standing else { return };
-                let waiting = member.clients.revalidating.entry(session).or_default();
-                waiting.push_back(Attaching { origin, timeout_ms });
-                let moved_after = moved_after.filter(|_| member.heartbeats.is_leader_ringkeeper);
-                member.connections.send(link, &PeerPacket::Revalidate { session, timeout_ms, moved_after });
+                member.clients.revalidating.entry(session).or_default().push_back(Attaching { origin, timeout_ms });
+                let resumption = Resumption { session, timeout_ms, moved_after };
+                // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that is older
+                // than those which the session has sent through another member. A sync waits for that queue.
+                if member.clients.is_unfenced && member.clients.may_have_queued(session) {
+                    member.forward_own_sync(SyncWaiter::Revalidation(resumption));
+                } else {
+                    member.send_revalidation(resumption);
+                }
             }
             ToReplica::Close { asked, session, cxid } => {
                 if self.owners.get(&session) != Some(&SessionOwner::Here(asked.origin)) {

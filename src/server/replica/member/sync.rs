@@ -17,7 +17,7 @@ use zab::outbox::Outbox;
 
 use super::Member;
 use crate::mailbox::messages::{ReplyTo, ToServe};
-use crate::replica::Replica;
+use crate::replica::{Replica, Resumption};
 use crate::task::clock::Now;
 
 /// Waits for the result of a sync.
@@ -27,6 +27,8 @@ pub enum SyncWaiter {
     Client(ReplyTo),
     /// A backup, which receives the last applied zxid.
     Backup(oneshot::Sender<Zxid>),
+    /// A revalidation that must not overtake the requests in a ZooKeeper leader's queue.
+    Revalidation(Resumption),
 }
 
 /// The unanswered syncs of this member's clients.
@@ -162,6 +164,7 @@ impl Replica {
             }
             // The backup may have timed out.
             SyncWaiter::Backup(sender) => _ = sender.send(self.announced),
+            SyncWaiter::Revalidation(resumption) => self.member_mut().send_revalidation(resumption),
         }
     }
 }

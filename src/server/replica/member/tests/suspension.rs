@@ -115,20 +115,24 @@ impl Harness {
         std::iter::from_fn(|| self.to_serve.pop()).flat_map(describe).collect()
     }
 
-    /// Summarises what was sent to the leader on behalf of clients since the last call.
-    fn requests(&mut self) -> Vec<String> {
+    /// Returns the packets that were sent on `peer` since the last call.
+    fn packets_to(&mut self, peer: SocketId, direction: Direction) -> Vec<PeerPacket> {
         self.settle();
         let mut connections = QuorumConnections::new(proto::quorum::Limits { data_len_max: 1 << 20 });
-        let leader = self.leader_socket();
-        connections.add(leader, LinkId(0), Direction::FromLearner, "follower".into());
-        let connection = connections.get_mut(leader).expect("just added");
+        connections.add(peer, LinkId(0), direction, "peer".into());
+        let connection = connections.get_mut(peer).expect("just added");
         while let Some(message) = self.to_link.pop() {
             match message {
-                ToLink::Send { socket, bytes } if socket == leader => connection.receive(&bytes),
+                ToLink::Send { socket, bytes } if socket == peer => connection.receive(&bytes),
                 _ => {}
             }
         }
-        let packets = std::iter::from_fn(|| connection.next_packet().expect("valid packets"));
+        std::iter::from_fn(|| connection.next_packet().expect("valid packets")).collect()
+    }
+
+    /// Summarises what was sent to the leader on behalf of clients since the last call.
+    fn requests(&mut self) -> Vec<String> {
+        let packets = self.packets_to(self.leader_socket(), Direction::FromLearner).into_iter();
         let describe = |packet| match packet {
             PeerPacket::Request(request) => Some(format!("write {}", request.cxid.to_i32())),
             PeerPacket::Pong { touched, .. } if !touched.is_empty() => Some("claim".to_owned()),
@@ -369,4 +373,32 @@ fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
         bench.attach(slot);
         assert_eq!(Some(bench.replica.prepared), before.next(), "only the first resume changes the member");
     }
+}
+
+/// Regression: a ZooKeeper leader handled the revalidation first, and then accepted a write of the old connection.
+#[test]
+fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
+    for is_discarded in [false, true] {
+        let mut bench = Harness::with_two_writes_under(false);
+        if is_discarded {
+            bench.replica.abandon_connection(SESSION);
+        }
+        bench.attach(2);
+        assert_eq!(bench.requests(), ["write 0"], "only a sync is sent");
+        bench.replica.on_synced();
+        assert_eq!(bench.requests(), ["revalidate"]);
+    }
+}
+
+/// Regression: the reply was valid, and if the dismissal after it was lost, the proxy wrote under the next leader.
+#[test]
+fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
+    let (mut bench, socket, link) = (leader(LocalSessions::Never), SocketId::accepted(9), LinkId(8));
+    bench.request(LinkId(7), OpCode::CreateSession);
+    bench.replica.member_mut().connections.add(socket, link, Direction::FromLearner, "follower".into());
+    let resumption = Resumption { session: SESSION, timeout_ms: TIMEOUT_MS, moved_after: Some(bench.replica.prepared) };
+    bench.replica.on_revalidate(link, resumption, bench.now());
+    bench.attach(1);
+    let replies = bench.packets_to(socket, Direction::FromLeader);
+    assert!(matches!(replies[..], [PeerPacket::Revalidated { is_valid: false, .. }]), "{replies:?}");
 }
