@@ -50,7 +50,9 @@ enum Bug {
     ResumeOvertakes,
     /// A member sends no sync for forwarded writes that it has discarded.
     ForgetsDiscards,
-    /// The leader accepts a move although the session has moved on while the reply waited.
+    /// A member opens a connection while it waits for another revalidation.
+    AttachesEarly,
+    /// The leader accepts a move although the client has resumed the session while the reply waited.
     AcceptsLateMove,
     /// A member reads the session's old connection until the new one is revalidated.
     OldConnectionStaysOpen,

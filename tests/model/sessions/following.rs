@@ -36,9 +36,9 @@ impl Sessions {
         }
         state.conn(conn).stage = Stage::Revalidating;
         let is_move = state.conn(conn).moved_after.is_some();
-        let has_discarded = state.follower(member).has_discarded && !self.has(Bug::ForgetsDiscards);
-        let after_sync = (is_overtaking || has_discarded)
-            && !self.has(if is_move { Bug::MoveOvertakes } else { Bug::ResumeOvertakes });
+        let maybe_queued =
+            if self.has(Bug::ForgetsDiscards) { is_overtaking } else { state.follower(member).maybe_queued };
+        let after_sync = maybe_queued && !self.has(if is_move { Bug::MoveOvertakes } else { Bug::ResumeOvertakes });
         state.follower(member).requests.push(Request::Revalidate { conn, after_sync });
     }
 
@@ -55,6 +55,10 @@ impl Sessions {
     }
 
     fn on_revalidated(&self, state: &mut State, member: u8, conn: u8) {
+        let waiting = state.conns.iter().filter(|conn| conn.member == member && conn.stage == Stage::Revalidating);
+        if waiting.count() > 1 && !self.has(Bug::AttachesEarly) {
+            return state.conn(conn).stage = Stage::Closed;
+        }
         evict(state, member);
         let reconnects = state.conn(conn).reconnects;
         if state.conn(conn).moved_after.is_none() {
@@ -83,7 +87,7 @@ impl Sessions {
         if state.serves(member) && state.leader.is_zookeeper && !self.has(Bug::OutlivesZooKeeperLeader) {
             abandon(state, member);
         }
-        state.follower(member).has_discarded = false;
+        state.follower(member).maybe_queued = false;
     }
 
     /// Applies the new leader's history, and forwards the unanswered requests again.
@@ -109,7 +113,9 @@ impl Sessions {
 }
 
 fn forward(state: &mut State, member: u8, conn: u8, write: Write) {
+    let is_zookeeper = state.leader.is_zookeeper;
     let follower = state.follower(member);
+    follower.maybe_queued |= is_zookeeper;
     follower.forwarded.push((conn, write));
     follower.requests.push(Request::Write { conn, write });
 }
@@ -159,8 +165,5 @@ fn evict(state: &mut State, member: u8) {
 /// Closes that connection, and stops waiting for the results of the forwarded writes.
 fn abandon(state: &mut State, member: u8) {
     evict(state, member);
-    let is_zookeeper = state.leader.is_zookeeper;
-    let follower = state.follower(member);
-    follower.has_discarded |= is_zookeeper && !follower.forwarded.is_empty();
-    follower.forwarded.clear();
+    state.follower(member).forwarded.clear();
 }

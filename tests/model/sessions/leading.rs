@@ -18,7 +18,10 @@ impl Sessions {
                     false => Txn::Refused { conn, write },
                 });
             }
-            Request::Revalidate { conn, .. } => self.on_revalidate(state, member, conn),
+            Request::Revalidate { conn, after_sync } => {
+                state.follower(member).maybe_queued &= !after_sync;
+                self.on_revalidate(state, member, conn);
+            }
             Request::Sync { conn } => {
                 let is_waiting = state.committed().len() < state.leader.log.len();
                 self.reply(state, member, Reply::Synced { conn }, is_waiting);
@@ -72,7 +75,7 @@ impl Sessions {
         let packet = match packet {
             Reply::Revalidated { conn, .. }
                 if state.leader.owner != Some(member)
-                    && state.conn(conn).moved_after.is_some()
+                    && self.refuses_move(state, conn, state.leader.log.len())
                     && !self.has(Bug::AcceptsLateMove) =>
             {
                 Reply::Revalidated { conn, is_valid: false }

@@ -92,8 +92,8 @@ pub struct Follower {
     pub applied: u8,
     /// The forwarded writes whose transactions have not arrived, each with its connection.
     pub forwarded: Vec<(u8, Write)>,
-    /// Whether it has discarded a write that it forwarded to the current ZooKeeper leader.
-    pub has_discarded: bool,
+    /// Whether it has forwarded a write to the current ZooKeeper leader since its last revalidation.
+    pub maybe_queued: bool,
     pub requests: Vec<Request>,
     pub replies: Vec<Reply>,
 }

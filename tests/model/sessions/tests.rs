@@ -9,6 +9,8 @@ const RACE: Sessions = Sessions { writes: &[2, 1], moves_max: 1, elections_max: 
 const RECONNECTS: Sessions = Sessions { writes: &[1, 1, 1], moves_max: 0, ..RACE };
 /// The same, and either of two leaders may run ZooKeeper.
 const ZOOKEEPER_RECONNECTS: Sessions = Sessions { has_zookeeper: true, ..RECONNECTS };
+/// The client gives up on two handshakes.
+const HANDSHAKES: Sessions = Sessions { writes: &[0, 0, 1, 1], ..ZOOKEEPER_RECONNECTS };
 /// The client reconnects once, and any of three leaders may run ZooKeeper.
 const MIXED_RECONNECT: Sessions = Sessions { writes: &[2, 1], elections_max: 2, has_zookeeper: true, ..RECONNECTS };
 /// The proxy moves the session twice, and either of two leaders may run ZooKeeper.
@@ -16,27 +18,32 @@ const MIXED_MOVES: Sessions = Sessions { writes: &[2], moves_max: 2, elections_m
 
 #[test]
 fn a_move_that_races_with_a_reconnect_is_safe() {
-    assert_safe(RACE, 429_021);
+    assert_safe(RACE, 399_835);
 }
 
 #[test]
 fn two_reconnects_are_safe() {
-    assert_safe(RECONNECTS, 40_605);
+    assert_safe(RECONNECTS, 37_485);
 }
 
 #[test]
 fn two_reconnects_are_safe_under_any_leaders() {
-    assert_safe(ZOOKEEPER_RECONNECTS, 76_225);
+    assert_safe(ZOOKEEPER_RECONNECTS, 69_934);
+}
+
+#[test]
+fn three_reconnects_are_safe_under_any_leaders() {
+    assert_safe(HANDSHAKES, 297_817);
 }
 
 #[test]
 fn one_reconnect_is_safe_under_any_leaders() {
-    assert_safe(MIXED_RECONNECT, 23_743);
+    assert_safe(MIXED_RECONNECT, 23_150);
 }
 
 #[test]
 fn two_moves_are_safe_under_any_leaders() {
-    assert_safe(MIXED_MOVES, 828_291);
+    assert_safe(MIXED_MOVES, 794_407);
 }
 
 /// The exception in docs/reference/proxy.md.
@@ -108,4 +115,9 @@ fn a_connection_that_outlives_a_zookeeper_leader_is_found() {
 #[test]
 fn a_connection_that_skips_an_epoch_is_found() {
     assert_violates(Sessions { bug: Some(Bug::SkipsEpoch), ..MIXED_RECONNECT }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_connection_that_opens_before_the_last_revalidation_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::AttachesEarly), elections_max: 0, ..HANDSHAKES }, NOT_AFTER_RESUME);
 }

@@ -2,7 +2,7 @@
 //!
 //! All of it is discarded when the client connections are closed.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use ids::{Millis, SessionId, Xid};
 
@@ -78,8 +78,9 @@ pub struct Clients {
     pub touched: HashMap<SessionId, i32>,
     /// Whether the clients are served under a ZooKeeper leader, which logs no fence when a session moves.
     pub is_unfenced: bool,
-    /// Whether a forwarded request was discarded, so that the leader may hold requests that `forwarded` lacks.
-    has_discarded: bool,
+    /// The open sessions whose requests a ZooKeeper leader may still have in its queue. Only a sync proves that it has none:
+    /// a transaction with the same cxid can come from another connection.
+    pub maybe_queued: HashSet<SessionId>,
 }
 
 impl Clients {
@@ -92,6 +93,9 @@ impl Clients {
 
     /// Records a request that was forwarded at `now`.
     pub fn add_forwarded(&mut self, session: SessionId, op: ForwardedOp, now: Millis) {
+        if self.is_unfenced && !matches!(op, ForwardedOp::CreateSession { .. }) {
+            self.maybe_queued.insert(session);
+        }
         self.forwarded.entry(session).or_default().push_back((now, op));
     }
 
@@ -125,13 +129,7 @@ impl Clients {
 
     /// Forgets the forwarded requests of a session, and returns those that a client waits for.
     pub fn discard_forwarded(&mut self, session: SessionId) -> Vec<ReplyTo> {
-        self.has_discarded |= self.forwarded.contains_key(&session);
         self.forwarded.remove(&session).into_iter().flatten().filter_map(|(_, op)| op.asked()).collect()
-    }
-
-    /// Returns whether the leader may not have handled a request of the session that this member has forwarded.
-    pub fn may_have_queued(&self, session: SessionId) -> bool {
-        self.has_discarded || self.forwarded.contains_key(&session)
     }
 
     /// Whether any forwarded request is pending.

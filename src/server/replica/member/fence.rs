@@ -46,10 +46,10 @@ pub enum ResumeReply {
     Revalidated {
         /// The learner's link.
         link: LinkId,
-        /// Whether the session is open.
+        /// The learner's request.
+        resumption: Resumption,
+        /// Whether the session is open, and a move was not refused.
         is_valid: bool,
-        /// Whether a proxy moves the session.
-        is_move: bool,
     },
 }
 
@@ -118,12 +118,11 @@ impl Replica {
     fn send_resume_reply(&mut self, session: SessionId, reply: ResumeReply) {
         match reply {
             ResumeReply::Attached(origin) => self.attach_after(None, session, origin),
-            ResumeReply::Revalidated { link, is_valid, is_move } => {
+            ResumeReply::Revalidated { link, resumption, is_valid } => {
                 // The session may have moved on while the reply waited. The learner then had no connection to close.
                 let has_moved_on = self.owners.get(&session) != Some(&SessionOwner::There(link));
-                // A dismissal can be lost, and only a proxy still sends writes on such a connection. A client would take
-                // a refusal for the end of its session.
-                let is_valid = is_valid && !(has_moved_on && is_move);
+                // A dismissal can be lost, and the proxy would then write after its client has resumed the session.
+                let is_valid = is_valid && !(has_moved_on && self.is_superseded(resumption));
                 self.member_mut().connections.send(link, &PeerPacket::Revalidated { session, is_valid });
                 if is_valid && has_moved_on {
                     self.dismiss(link, session);

@@ -74,8 +74,7 @@ impl Replica {
         if is_valid {
             self.move_session(resumption, SessionOwner::There(link), now);
         }
-        let is_move = resumption.moved_after.is_some();
-        self.reply_after_fences(session, ResumeReply::Revalidated { link, is_valid, is_move });
+        self.reply_after_fences(session, ResumeReply::Revalidated { link, resumption, is_valid });
     }
 
     /// Whether the learner on `link` is about to lose this leader, so that its requests are dropped. A Java learner

@@ -37,6 +37,7 @@ impl Member {
     /// Asks the leader whether a session is open, and to give it to this member.
     pub(super) fn send_revalidation(&mut self, Resumption { session, timeout_ms, moved_after }: Resumption) {
         let ServingState::Learning { link, .. } = self.standing else { return };
+        self.clients.maybe_queued.remove(&session);
         let moved_after = moved_after.filter(|_| self.heartbeats.is_leader_ringkeeper);
         self.connections.send(link, &PeerPacket::Revalidate { session, timeout_ms, moved_after });
     }
@@ -87,7 +88,7 @@ impl Replica {
                 // another member. Forwarded after the revalidation, they would be accepted out of order.
                 self.evict_owner(session);
                 let member = self.member_mut();
-                // A proxy does not wait for a busy ZooKeeper leader, but tries another member.
+                // A proxy can try another member, instead of waiting for these writes.
                 let is_busy = member.clients.is_unfenced && member.clients.waiting_since(session).is_some();
                 if is_busy && moved_after.is_some() {
                     return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
@@ -96,7 +97,7 @@ impl Replica {
                 let resumption = Resumption { session, timeout_ms, moved_after };
                 // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that is older
                 // than those which the session has sent through another member. A sync waits for that queue.
-                if member.clients.is_unfenced && member.clients.may_have_queued(session) {
+                if member.clients.maybe_queued.contains(&session) {
                     member.forward_own_sync(SyncWaiter::Revalidation(resumption));
                 } else {
                     member.send_revalidation(resumption);
@@ -166,6 +167,9 @@ impl Replica {
     pub(in super::super) fn match_forwarded_request(&mut self, committed: &mut Committed) {
         let (session, cxid) = (committed.txn.session, committed.txn.cxid);
         let Some(member) = self.member.as_mut() else { return };
+        if matches!(committed.txn.op, TxnOp::CloseSession { .. }) {
+            member.clients.maybe_queued.remove(&session);
+        }
         match member.clients.take_forwarded(session, cxid) {
             // The refusal may be for a late write of the client's previous connection, which had the same cxid.
             Match::Oldest(asked) if is_refused_as_moved(&committed.txn.op) => {
@@ -220,12 +224,17 @@ impl Replica {
         let member = self.member_mut();
         let Some(waiting) = member.clients.revalidating.get_mut(&session) else { return };
         let Some(Attaching { origin, timeout_ms }) = waiting.pop_front() else { return };
-        if waiting.is_empty() {
+        let is_last = waiting.is_empty();
+        if is_last {
             member.clients.revalidating.remove(&session);
         }
         let ClientConn { core, conn } = origin;
         if !is_valid {
             return self.post_to_core(core, ToServe::Unknown { conn, session });
+        }
+        // The next revalidation could take the session back from another member, ahead of this connection's writes.
+        if !is_last {
+            return self.post_to_core(core, ToServe::Kicked(conn));
         }
         member.clients.timeouts.insert(session, timeout_ms);
         self.change_owner(session, SessionOwner::Here(origin));

@@ -378,11 +378,16 @@ fn a_leader_with_a_full_disk_fences_a_session_that_leaves_another_member() {
 /// Regression: a ZooKeeper leader handled the revalidation first, and then accepted a write of the old connection.
 #[test]
 fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
-    for is_discarded in [false, true] {
+    let discard = |bench: &mut Harness| bench.replica.abandon_connection(SESSION);
+    // The client has used the same cxids on another member.
+    let mismatch = |bench: &mut Harness| {
+        [1, 2]
+            .into_iter()
+            .for_each(|cxid| _ = bench.replica.member_mut().clients.take_forwarded(SESSION, Xid::new(cxid)));
+    };
+    for forget in [|_: &mut Harness| {}, discard, mismatch] {
         let mut bench = Harness::with_two_writes_under(false);
-        if is_discarded {
-            bench.replica.abandon_connection(SESSION);
-        }
+        forget(&mut bench);
         bench.attach(2);
         assert_eq!(bench.requests(), ["write 0"], "only a sync is sent");
         bench.replica.on_synced();
@@ -401,4 +406,15 @@ fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
     bench.attach(1);
     let replies = bench.packets_to(socket, Direction::FromLeader);
     assert!(matches!(replies[..], [PeerPacket::Revalidated { is_valid: false, .. }]), "{replies:?}");
+}
+
+#[test]
+fn only_the_last_of_several_handshakes_gets_the_session() {
+    let mut bench = Harness::with_two_writes();
+    bench.attach(2);
+    bench.attach(3);
+    bench.replica.on_revalidated(SESSION, true);
+    assert_eq!(bench.told(), ["close"]);
+    bench.replica.on_revalidated(SESSION, true);
+    assert!(bench.told()[0].starts_with("Attached"));
 }
