@@ -45,7 +45,8 @@ fn kazoos_security_tests_pass() {
 fn python_sources_pass_ruff() {
     for words in [&["check"][..], &["format", "--check"]] {
         let mut ruff = peers::tool("ruff");
-        ruff.args(words).arg("--config").arg(peers::sources().join("ruff.toml")).arg(peers::sources()).arg(EXAMPLES);
+        // With --config, the current directory decides which imports are our own.
+        ruff.current_dir(peers::sources()).args(words).args(["--config", "ruff.toml", ".", EXAMPLES]);
         command::run(&mut ruff, Duration::from_secs(60)).expect_success("ruff");
     }
 }
