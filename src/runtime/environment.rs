@@ -9,15 +9,11 @@
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
-pub use crate::event_loop::simulated::SimulatedExecutor;
-
-/// The main future of an executor.
-pub type MainFuture = Pin<Box<dyn Future<Output = ()>>>;
+pub use crate::event_loop::simulated::{MainFuture, SimulatedExecutor};
 
 /// A simulated machine.
 pub trait Environment {

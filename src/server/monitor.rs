@@ -9,10 +9,9 @@ use tree::tree::Tree;
 use tree::txn::Txn;
 use zab::outbox::Epochs;
 
-use crate::executor::turn::Roles;
 use crate::mailbox::messages::{ToLog, ToReplica, ToServe};
 
-/// Observes one server. All methods but [`on_turn`](Monitor::on_turn) may be called while a role is borrowed.
+/// Observes one server. Its methods may be called while a role is borrowed.
 pub trait Monitor {
     /// The server has recovered `generation` of its state. If that `is_damaged`, the tree is empty.
     fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool);
@@ -32,8 +31,6 @@ pub trait Monitor {
     fn on_broadcast(&self, message: &ToServe);
     /// The replica replaces its tree with `tree`.
     fn on_tree_replaced(&self, tree: &Tree);
-    /// An executor has ended a turn of this many units of work.
-    fn on_turn(&self, roles: &Roles, work: u64);
 }
 
 thread_local! {

@@ -13,7 +13,7 @@ pub mod port;
 use std::sync::Mutex;
 
 use client::transport;
-use config::{Config, EffectiveSetting, Membership, TlsStores, without_secrets};
+use config::{Config, EffectiveSetting, TlsStores, without_secrets};
 use futures_lite::future::block_on;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use storage::DirLock;
@@ -26,7 +26,6 @@ use crate::admin::{self, AdminState, PageHistory, RestoreGate};
 use crate::error::RunError;
 use crate::executor::ExecutorContext;
 use crate::host::OsHost;
-use crate::link::{ACCEPTED_MAX, Endpoint, KnownNames, LinkSettings, LinkTls};
 use crate::log::recovery;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::process::reload::{Reloader, Reloads};
@@ -133,27 +132,6 @@ fn admin_state(
 
 fn certificates_of(stores: &TlsStores, of: &'static str) -> Result<Certificates, RunError> {
     Certificates::start(stores.clone(), of).map_err(|error| RunError::Fatal(error.to_string()))
-}
-
-/// Builds the settings of the link role.
-pub(crate) fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
-    let tls = match &membership.tls {
-        Some(rules) => Some(LinkTls { rules: rules.clone(), certificates: certificates_of(&rules.stores, "members")? }),
-        None => None,
-    };
-    let me = membership.me();
-    let host = (!membership.listen.on_all_addresses).then(|| me.host.clone());
-    let endpoint = |port| vec![Endpoint { host: host.clone(), port }];
-    Ok(LinkSettings {
-        tls,
-        election: endpoint(me.election_port),
-        quorum: endpoint(me.quorum_port),
-        bind_retries: membership.listen.bind_retries,
-        keepalive: membership.listen.keep_alive,
-        login: membership.login.clone(),
-        accepted_max: ACCEPTED_MAX,
-        names: KnownNames::default(),
-    })
 }
 
 #[cfg(test)]

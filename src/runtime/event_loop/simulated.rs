@@ -1,11 +1,14 @@
 //! The built-in event loop without its poll for events. A simulator decides when it runs, and wakes its tasks.
 
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Context;
 use std::time::Instant;
 
 use super::{Current, EventLoop, TASKS_PER_POLL_MAX};
-use crate::environment::MainFuture;
+
+/// The main future of an executor.
+pub type MainFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// An executor that runs one iteration at a time. Dropping it drops its tasks.
 pub struct SimulatedExecutor {

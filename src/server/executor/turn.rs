@@ -12,6 +12,7 @@
 //! and timers: [`client_gate`] ensures that for client tasks, and the other tasks here yield by themselves.
 
 pub mod client_gate;
+pub mod inspector;
 mod timing;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -27,7 +28,6 @@ use crate::link::messages::FromLink;
 use crate::mailbox::Inlet;
 use crate::mailbox::messages::{FromLog, ToReplica, ToServe};
 use crate::metrics::{Counter, Latency, Summary};
-use crate::monitor;
 use crate::replica::Replica;
 use crate::serve::Frontend;
 use crate::task::clock::Now;
@@ -160,7 +160,7 @@ impl Roles {
         let result = act();
         self.deliver_messages(now);
         self.measure_turn(cause, now, work);
-        monitor::notify(|monitor| monitor.on_turn(self, work.units()));
+        inspector::on_turn(self, work.units());
         result
     }
 

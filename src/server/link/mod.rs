@@ -19,6 +19,7 @@
 //! messages   the messages between the replica and this role
 //! ```
 
+pub(crate) mod configure;
 mod dial;
 pub mod heartbeat;
 pub mod links;

@@ -27,12 +27,12 @@ use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
 use super::report::{Report, has_no_data};
 use crate::error::RunError;
 use crate::executor::wiring::LinkEnds;
+use crate::link::configure::link_settings;
 use crate::link::links::Links;
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::link::{LinkSettings, is_unreachable};
 use crate::mailbox::near;
 use crate::process::signals::{Stop, StopReason};
-use crate::start::link_settings;
 use crate::task::clock::monotonic;
 
 /// How long the voters have to answer. It covers a connection in each direction, with TLS and SASL.

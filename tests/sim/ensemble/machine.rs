@@ -140,6 +140,7 @@ impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
         CURRENT.set(None);
         server::monitor::set(None);
+        server::executor::turn::inspector::set(None);
     }
 }
 

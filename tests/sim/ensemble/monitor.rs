@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use server::executor::turn::Roles;
+use server::executor::turn::inspector::Inspector;
 use server::mailbox::messages::{ConnId, Mode, ReplyTo, ToLog, ToReplica, ToServe};
 use server::monitor::Monitor;
 use server::replica::Replica;
@@ -286,7 +287,9 @@ impl Monitor for ServerMonitor {
         state.digests.insert(zxid, tree);
         self.report(Report::StateLoaded { zxid, tree });
     }
+}
 
+impl Inspector for ServerMonitor {
     fn on_turn(&self, roles: &Roles, work: u64) {
         assert!(work <= TURN_UNITS_MAX, "long turn: {work} units of work, but at most {TURN_UNITS_MAX} are allowed");
         if roles.has_replica() {

@@ -155,6 +155,7 @@ impl Server {
         let now = context.steady();
         self.machine.set_clocks(now, context.wall_ms());
         server::monitor::set(Some(Rc::clone(&self.monitor) as _));
+        server::executor::turn::inspector::set(Some(Rc::clone(&self.monitor) as _));
         let mut next = None;
         let mut run = || next = self.machine.enter(|| self.threads.run(&self.machine, now));
         let lines = if context.wants_notes() {
