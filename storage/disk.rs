@@ -14,7 +14,7 @@ use std::future::Future;
 use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::scrub::ScrubTarget;
 
@@ -83,8 +83,8 @@ pub struct Metadata {
     pub is_dir: bool,
     /// The inode number.
     pub inode: u64,
-    /// When it was created, if the file system records that.
-    pub created: Option<SystemTime>,
+    /// When it was created, as the time since 1970, if the file system records that.
+    pub created: Option<Duration>,
 }
 
 /// The reason given in error messages for an unreadable page of a mapped file.

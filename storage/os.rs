@@ -177,7 +177,8 @@ impl Disk for OsDisk {
 
 fn metadata(path: &Path) -> io::Result<Metadata> {
     let found = fs::metadata(path)?;
-    Ok(Metadata { is_dir: found.is_dir(), inode: found.ino(), created: found.created().ok() })
+    let created = found.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    Ok(Metadata { is_dir: found.is_dir(), inode: found.ino(), created })
 }
 
 /// Runs a blocking call for `path` on a file thread.

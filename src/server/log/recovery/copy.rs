@@ -9,7 +9,6 @@ use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use config::{Config, Membership};
 use ids::Zxid;
@@ -76,8 +75,7 @@ pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
 /// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
 fn creation_time(disk: &impl Disk, path: &Path) -> Option<String> {
     let metadata = disk.metadata(path).ok()?;
-    let created = metadata.created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    Some(format!("{}\n", created.map_or(metadata.inode.into(), |time| time.as_nanos())))
+    Some(format!("{}\n", metadata.created.map_or(metadata.inode.into(), |time| time.as_nanos())))
 }
 
 /// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
