@@ -406,11 +406,13 @@ impl<N: Node> World<N> {
     fn carry_out(&mut self, node: NodeId) {
         let mut outputs = std::mem::take(&mut self.outputs);
         let mut crash = None;
-        if let Some((fault, words)) = self.machines[node].mid_turn.filter(|_| !outputs.is_empty()) {
+        // Notes do not count, because they depend on the detail of the trace.
+        let is_note = |output: &Output<N>| matches!(output, Output::Note(_));
+        if let Some((fault, words)) = self.machines[node].mid_turn.filter(|_| !outputs.iter().all(is_note)) {
             // Keep all reports, because the changes in memory, and possibly on disk, have already happened.
             let mut place = 0;
             outputs.retain(|output| {
-                place += 1;
+                place += usize::from(!is_note(output));
                 place <= words || matches!(output, Output::Report(_))
             });
             crash = Some(fault);
