@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, fs, io};
 
-use clap::{Parser, ValueEnum};
+use clap::{ArgAction, Parser, ValueEnum};
 use load::host::{Host, load_average};
 use load::page::page;
 use load::report::{Measurement, Report as LoadReport};
@@ -84,6 +84,9 @@ struct Arguments {
     /// Passed by `cargo bench`.
     #[arg(long, hide = true)]
     bench: bool,
+    /// Passed by nextest, after the name of an experiment.
+    #[arg(long, hide = true, alias = "nocapture", action = ArgAction::Count)]
+    exact: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -184,6 +187,9 @@ fn main() -> ExitCode {
             let members = arguments.next().and_then(|count| count.parse().ok());
             let members = members.expect("the parent process passes a valid count");
             address.parse().map_err(io::Error::other).and_then(|address| floor::run(address, Path::new("."), members))
+        }
+        _ if benches::list_tests(Experiment::value_variants().iter().map(|it| format!("{it:?}").to_lowercase())) => {
+            Ok(())
         }
         _ => measure(&Arguments::parse()),
     };

@@ -17,8 +17,18 @@ pub mod server;
 pub mod trial;
 
 use std::env;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// Answers a test runner that asks for the tests of a benchmark, as nextest does. Returns whether it has asked.
+pub fn list_tests(names: impl IntoIterator<Item = impl Display>) -> bool {
+    let has = |flag| env::args().any(|argument| argument == flag);
+    if has("--list") && !has("--ignored") {
+        names.into_iter().for_each(|name| println!("{name}: test"));
+    }
+    has("--list")
+}
 
 /// The sizes and durations that all experiments use.
 #[derive(Clone, Debug)]

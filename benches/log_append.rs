@@ -58,13 +58,17 @@ enum Situation {
 }
 
 fn main() {
+    if benches::list_tests(["strategies"]) {
+        return;
+    }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let size = if arguments.iter().any(|argument| argument == "--bench") { FULL } else { SMALL };
-    let directory = arguments.iter().find(|argument| !argument.starts_with('-'));
+    let is_full = size.rounds == FULL.rounds;
+    // In a test run, the argument is the test's name.
+    let directory = arguments.iter().find(|argument| is_full && !argument.starts_with('-'));
     let base = directory.map_or_else(std::env::temp_dir, PathBuf::from);
     let dir = tempfile::tempdir_in(base).expect("a directory to write in");
     print_host(dir.path());
-    let is_full = size.rounds == FULL.rounds;
     // Large batches need large segments, and the busy threads occupy the CPUs. Both would make a test run slow.
     let (situations, batches): (&[Situation], &[usize]) = match is_full {
         true => (&[Situation::BackToBack, Situation::Paced, Situation::Crowded], &[1, 64]),

@@ -67,7 +67,7 @@ fn main() {
         steps(&mut criterion, sizes.steps);
         criterion.final_summary();
     }
-    if filter.is_none_or(|filter| filter == "table") {
+    if !benches::list_tests(["table"]) && filter.is_none_or(|filter| filter == "table") {
         by_size(&sizes);
         println!("\n| extreme case | value |\n|---|---|");
         million_children(sizes.children);

@@ -8,13 +8,13 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 use std::{fs, iter};
 
 use tempfile::TempDir;
 
 use crate::command::run;
+use crate::needs;
 
 /// The password of every key store and trust store.
 pub const PASSWORD: &str = "storesecret";
@@ -50,7 +50,7 @@ impl Authority {
     /// If OpenSSL fails.
     pub fn openssl(&self, arguments: impl AsRef<str>) {
         let arguments = arguments.as_ref();
-        let mut command = Command::new("openssl");
+        let mut command = needs::program("openssl");
         run(command.args(arguments.split(' ')).current_dir(self.0.path()), LIMIT).expect_success(arguments);
     }
 
@@ -106,7 +106,7 @@ impl Authority {
     /// # Panics
     /// If keytool fails.
     pub fn keytool(&self, arguments: impl AsRef<str>) {
-        let mut command = Command::new("keytool");
+        let mut command = needs::program("keytool");
         command.args(arguments.as_ref().split(' ')).args(["-storepass", PASSWORD]).current_dir(self.0.path());
         run(&mut command, LIMIT).expect_success(arguments.as_ref());
     }

@@ -18,10 +18,10 @@ pub const FRAME_LIMIT: Duration = Duration::from_secs(30);
 /// A larger length prefix is treated as corrupt. No test requests this much data.
 const FRAME_LEN_MAX: usize = 256 << 20;
 
-/// A TCP connection that carries length-prefixed frames.
+/// A connection that carries length-prefixed frames, over TCP or a simulated stream.
 #[derive(Debug)]
-pub struct Connection {
-    stream: TcpStream,
+pub struct Connection<S = TcpStream> {
+    stream: S,
 }
 
 /// The result of reading one frame.
@@ -69,6 +69,19 @@ impl Connection {
         self.stream.set_read_timeout(Some(limit)).expect("the timeout is not zero");
     }
 
+    /// Shuts down the sending side and waits until the server closes its side, which proves that it has noticed.
+    pub fn hang_up(mut self) {
+        let _ = self.stream.shutdown(Shutdown::Write);
+        while let Received::Frame(_) = self.receive() {}
+    }
+}
+
+impl<S: Read + Write> Connection<S> {
+    /// Wraps a connected stream, whose reads must time out.
+    pub fn new(stream: S) -> Self {
+        Self { stream }
+    }
+
     /// Sends raw bytes. Write errors are ignored, because the next read reports a closed connection.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
@@ -77,12 +90,6 @@ impl Connection {
     /// Sends a message with a length prefix.
     pub fn send_frame(&mut self, message: &[u8]) {
         self.send(&frame(message));
-    }
-
-    /// Shuts down the sending side and waits until the server closes its side, which proves that it has noticed.
-    pub fn hang_up(mut self) {
-        let _ = self.stream.shutdown(Shutdown::Write);
-        while let Received::Frame(_) = self.receive() {}
     }
 
     /// Reads the next frame, or reports that the connection closed or the read timed out.
@@ -242,8 +249,8 @@ impl Reply {
 
 /// A session on one connection.
 #[derive(Debug)]
-pub struct Session {
-    connection: Connection,
+pub struct Session<S = TcpStream> {
+    connection: Connection<S>,
     /// The server's response to the handshake.
     pub granted: ConnectResponse,
     /// The watch notifications received, in order of arrival.
@@ -282,11 +289,21 @@ impl Session {
         Self::handshake_on(connection, handshake)
     }
 
+    /// Resumes this session on a new connection.
+    ///
+    /// # Errors
+    /// If the connection closes or times out before the server's first frame.
+    pub fn reattach(&self, address: SocketAddr) -> Result<Self, Received> {
+        Self::handshake(address, &self.resume_handshake())
+    }
+}
+
+impl<S: Read + Write> Session<S> {
     /// Like `handshake`, on an open connection that has not sent anything yet.
     ///
     /// # Errors
     /// See `handshake`.
-    pub fn handshake_on(mut connection: Connection, handshake: &Handshake) -> Result<Self, Received> {
+    pub fn handshake_on(mut connection: Connection<S>, handshake: &Handshake) -> Result<Self, Received> {
         connection.send_frame(&handshake.encode());
         match connection.receive() {
             Received::Frame(bytes) => Ok(Self {
@@ -312,21 +329,13 @@ impl Session {
         }
     }
 
-    /// Resumes this session on a new connection.
-    ///
-    /// # Errors
-    /// If the connection closes or times out before the server's first frame.
-    pub fn reattach(&self, address: SocketAddr) -> Result<Self, Received> {
-        Self::handshake(address, &self.resume_handshake())
-    }
-
     /// Returns the session id.
     pub fn id(&self) -> i64 {
         self.granted.session_id
     }
 
     /// Returns the underlying connection, for sending raw frames.
-    pub fn connection(&mut self) -> &mut Connection {
+    pub fn connection(&mut self) -> &mut Connection<S> {
         &mut self.connection
     }
 

@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use crate::namespace::{Kind, Namespace, first_line};
+use crate::needs;
 
 /// Freezes the file system, prints a line, and thaws it when standard input closes. The script ignores signals, because
 /// Ctrl-C in a terminal also reaches it.
@@ -97,6 +98,8 @@ impl SmallDisk {
     /// # Panics
     /// If the mount is not permitted (it requires root), or the file system's tools are missing.
     pub fn mount_file(system: FileSystem, directory: &Path, image: &Path, len_mib: u64) -> Self {
+        needs::root();
+        needs::programs(&system.script().split(' ').filter(|word| word.starts_with("mkfs.")).collect::<Vec<_>>());
         let file = File::create_new(image).expect("the image does not exist yet and the test directory is writable");
         file.set_len(len_mib << 20).expect("a sparse file needs no space");
         Self::hold(system, directory, image, len_mib)

@@ -2,6 +2,8 @@
 
 use std::{env, fmt};
 
+use crate::needs;
+
 /// The setting that selects the driver.
 pub const SETTING: &str = "ringkeeper.runtime";
 
@@ -17,6 +19,15 @@ pub enum Driver {
 }
 
 impl Driver {
+    /// Stops the test if this driver needs io_uring, and the host has disabled that.
+    pub(crate) fn require(self) {
+        let is_disabled =
+            std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").is_ok_and(|it| it.trim() != "0");
+        if is_disabled && self != Driver::Epoll {
+            needs::skip("io_uring is disabled");
+        }
+    }
+
     /// Every driver.
     pub const ALL: [Self; 3] = [Self::Glommio, Self::Uring, Self::Epoll];
 

@@ -28,3 +28,20 @@ pub fn ask_bytes(address: SocketAddr, command: &[u8], limit: Duration) -> io::Re
     stream.read_to_end(&mut answer)?;
     String::from_utf8(answer).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
+
+/// Returns the value that `mntr` reports under `name`.
+///
+/// # Panics
+/// If the server does not answer, or reports no such integer.
+pub fn metric(address: SocketAddr, name: &str) -> i64 {
+    value_of(&ask(address, "mntr").expect("the server answers mntr"), name)
+}
+
+/// Returns the value of `name` in a response to `mntr`.
+///
+/// # Panics
+/// If it has no such integer.
+pub fn value_of(report: &str, name: &str) -> i64 {
+    let value = report.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t')?.parse().ok());
+    value.unwrap_or_else(|| panic!("no integer {name} in:\n{report}"))
+}

@@ -5,11 +5,13 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+
+use crate::needs;
 
 /// Where `tests/setup` installs HAProxy.
 const PROGRAM: &str = "/usr/sbin/haproxy";
@@ -35,7 +37,7 @@ impl Haproxy {
         let probe = format!("frontend started\n    bind unix@{}\n    timeout client 1s\n", socket.display());
         fs::write(&file, format!("{configuration}\n{probe}")).expect("the directory is writable");
         let log = File::create(log).expect("the directory is writable");
-        let mut command = Command::new(PROGRAM);
+        let mut command = needs::program(PROGRAM);
         command.args(["-db", "-f"]).arg(file).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("the descriptor can be duplicated")).stderr(log);
         let child = command.spawn().unwrap_or_else(|error| panic!("cannot start {PROGRAM}: {error}; run tests/setup"));

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use crate::command::run;
+use crate::needs;
 use crate::server::free_address;
 
 /// The realm name, which kazoo's own tests expect.
@@ -54,7 +55,7 @@ impl Realm {
         fs::write(directory.path().join("krb5.conf"), client).expect("the test directory is writable");
         fs::write(directory.path().join("kdc.conf"), kdc).expect("the test directory is writable");
         let command = |program: &str| {
-            let mut command = Command::new(format!("/usr/sbin/{program}"));
+            let mut command = needs::program(format!("/usr/sbin/{program}"));
             command.env("KRB5_CONFIG", path("krb5.conf")).env("KRB5_KDC_PROFILE", path("kdc.conf"));
             command
         };
@@ -85,7 +86,7 @@ impl Realm {
     /// # Panics
     /// If the KDC issues no ticket.
     pub fn tickets(&self, principal: &str, keytab: &str) -> PathBuf {
-        let mut command = Command::new("kinit");
+        let mut command = needs::program("kinit");
         self.inside(&mut command, keytab).arg("-kt").arg(self.path(keytab)).arg(principal);
         run(&mut command, LIMIT).expect_success("kinit");
         self.path(&format!("{keytab}.tickets"))
@@ -110,7 +111,7 @@ impl Realm {
         for query in
             [format!("addprinc -randkey {principal}"), format!("ktadd -k {} {principal}", self.path(name).display())]
         {
-            let mut command = Command::new("/usr/sbin/kadmin.local");
+            let mut command = needs::program("/usr/sbin/kadmin.local");
             command.env("KRB5_CONFIG", self.path("krb5.conf")).env("KRB5_KDC_PROFILE", self.path("kdc.conf"));
             run(command.args(["-q", &query]), LIMIT).expect_success(&query);
         }

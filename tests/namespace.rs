@@ -12,6 +12,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use crate::needs::{self, Tier};
+
 /// The type of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -46,6 +48,7 @@ impl Namespace {
     /// # Panics
     /// If creating the namespace is not permitted.
     pub fn hold(kind: Kind, script: &str, arguments: &[&OsStr]) -> Self {
+        Tier::Host.require();
         let is_root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
         let mut command = Command::new("unshare");
         if !is_root {
@@ -55,7 +58,10 @@ impl Namespace {
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = command.spawn().expect("`unshare` from util-linux is installed");
         let said = first_line(&mut holder);
-        assert_eq!(said, "held\n", "`{script}` failed: it requires root or user namespaces");
+        if said != "held\n" && !is_root {
+            needs::skip("root or user namespaces are required");
+        }
+        assert_eq!(said, "held\n", "`{script}` failed");
         Self { kind, holder, is_root }
     }
 

@@ -24,6 +24,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::command;
 use crate::namespace::{Kind, Namespace};
+use crate::needs;
 
 /// The timeout for `ip`. Only a hang reaches it.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -74,6 +75,8 @@ pub struct Network {
 /// # Panics
 /// If the network cannot be created (this requires root), or if `test` panics.
 pub fn within<T: Send>(hosts: usize, test: impl FnOnce(&Network) -> T + Send) -> T {
+    needs::root();
+    needs::programs(&["ip"]);
     let network = Network::new(hosts);
     thread::scope(|scope| {
         let there = scope.spawn(|| {
@@ -135,7 +138,7 @@ fn enter(namespace: &Namespace) {
 }
 
 fn ip(inside: &Namespace, arguments: &str) {
-    let mut ip = Command::new("ip");
+    let mut ip = needs::program("ip");
     ip.args(arguments.split_whitespace().map(OsStr::new));
     command::run(&mut inside.inside(&ip), LIMIT).expect_success(&format!("ip {arguments}"));
 }

@@ -1,8 +1,7 @@
 //! Locates the third-party programs that tests use: Java programs and their class paths, Python with kazoo, and the C
 //! compiler.
 //!
-//! `tests/setup` installs them in one directory. If one is missing, the test fails with instructions; it is never
-//! skipped silently.
+//! `tests/setup` installs them in one directory. A test that needs a missing one stops (see [`needs`]).
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -14,6 +13,7 @@ use std::time::Duration;
 use rustix::process::geteuid;
 
 use crate::command;
+use crate::needs::{self, installed};
 
 /// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {
@@ -30,11 +30,6 @@ pub fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }
 
-fn present(path: PathBuf) -> PathBuf {
-    assert!(path.exists(), "{} is missing: run tests/setup first (tests/run does)", path.display());
-    path
-}
-
 /// Returns the class path of ZooKeeper, its client and Curator with service discovery, preceded by `first`.
 pub fn class_path(first: Option<&Path>) -> OsString {
     let mut path = OsString::new();
@@ -43,7 +38,7 @@ pub fn class_path(first: Option<&Path>) -> OsString {
         path.push(":");
     }
     for folder in ["jars", "jars-discovery"] {
-        path.push(present(directory().join(folder)));
+        path.push(installed(directory().join(folder)));
         path.push("/*:");
     }
     path
@@ -58,7 +53,7 @@ pub fn server_class_path(jars: &str, is_logged: bool) -> OsString {
     // The AdminServer of 3.9.5 needs Jetty.
     let admin = (jars == "jars").then_some("jars-jetty");
     for folder in log.into_iter().chain([jars]).chain(admin) {
-        path.push(present(directory().join(folder)));
+        path.push(installed(directory().join(folder)));
         path.push("/*:");
     }
     path
@@ -71,7 +66,7 @@ pub fn java(heap_mib: u32, first: Option<&Path>) -> Command {
 
 /// Like `java`, with an arbitrary class path.
 pub fn java_of(heap_mib: u32, class_path: &OsStr) -> Command {
-    let mut command = Command::new("java");
+    let mut command = needs::program("java");
     // The caller may spawn the command without `run`, so clean the environment here.
     command::without_host_env(&mut command)
         .arg(format!("-Xmx{heap_mib}m"))
@@ -85,7 +80,7 @@ pub fn java_of(heap_mib: u32, class_path: &OsStr) -> Command {
 
 /// Returns the command for a headless Chromium that keeps its files in `profile`.
 pub fn browser(profile: &Path) -> Command {
-    let mut command = Command::new("chromium");
+    let mut command = needs::program("chromium");
     command.args(["--headless", "--disable-gpu", "--no-first-run", "--window-size=1400,1000"]);
     // Disable Chromium's own background network traffic.
     command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]);
@@ -100,7 +95,7 @@ pub fn browser(profile: &Path) -> Command {
 /// Compiles a Java source file from `clients/`, and returns the directory to prepend to the class path.
 pub fn compile_java(source: &str, into: &Path) -> PathBuf {
     fs::create_dir_all(into).expect("a test's own directory is writable");
-    let mut command = Command::new("javac");
+    let mut command = needs::program("javac");
     command.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-d"]).arg(into);
     command.arg("-cp").arg(class_path(None)).arg(sources().join(source));
     command::run(&mut command, Duration::from_secs(300)).expect_success("javac");
@@ -109,8 +104,9 @@ pub fn compile_java(source: &str, into: &Path) -> PathBuf {
 
 /// Compiles a C source file from `clients/` against the multi-threaded C client, and returns the program's path.
 pub fn compile_c(source: &str, into: &Path) -> PathBuf {
+    installed("/usr/include/zookeeper/zookeeper.h");
     let program = into.join(source.trim_end_matches(".c"));
-    let mut command = Command::new("gcc");
+    let mut command = needs::program("gcc");
     // THREADED enables the synchronous calls in the header.
     command.args(["-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror", "-DTHREADED", "-o"]).arg(&program);
     command.arg(sources().join(source)).args(["-lzookeeper_mt", "-lpthread"]);
@@ -120,16 +116,19 @@ pub fn compile_c(source: &str, into: &Path) -> PathBuf {
 
 /// Returns the command for the Python interpreter that has kazoo installed.
 pub fn python() -> Command {
-    let mut command = Command::new(present(directory().join("venv/bin/python")));
+    let mut command = Command::new(installed(directory().join("venv/bin/python")));
     command.env("PYTHONDONTWRITEBYTECODE", "1").env("PYTHONUNBUFFERED", "1");
     command
 }
 
 /// Returns the command for Debian's Python, which has bindings to the system's Kerberos, with the same kazoo.
 pub fn system_python() -> Command {
-    let versions = fs::read_dir(present(directory().join("venv/lib"))).expect("the virtual environment is readable");
+    let versions = fs::read_dir(installed(directory().join("venv/lib"))).expect("the virtual environment is readable");
     let packages = versions.filter_map(|version| Some(version.ok()?.path().join("site-packages")));
-    let mut command = Command::new("/usr/bin/python3");
+    let mut command = needs::program("/usr/bin/python3");
+    for module in ["pytest", "OpenSSL", "jks"] {
+        installed(format!("/usr/lib/python3/dist-packages/{module}"));
+    }
     command
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("PYTHONPATH", env::join_paths(packages).expect("the paths contain no separator"));
@@ -138,17 +137,17 @@ pub fn system_python() -> Command {
 
 /// Returns the command for a tool that checks the admin page's script. It runs in that script's directory.
 pub fn web_tool(name: &str) -> Command {
-    let mut command = Command::new(present(directory().join("web/node_modules/.bin").join(name)));
+    let mut command = Command::new(installed(directory().join("web/node_modules/.bin").join(name)));
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/server/admin/page"));
     command
 }
 
 /// Returns the root directory of a minimal Debian installation. Copy it before use.
 pub fn clean_root() -> PathBuf {
-    present(directory().join("debian"))
+    installed(directory().join("debian"))
 }
 
 /// Returns the command for a program installed in the Python virtual environment.
 pub fn tool(name: &str) -> Command {
-    Command::new(present(directory().join("venv/bin").join(name)))
+    Command::new(installed(directory().join("venv/bin").join(name)))
 }

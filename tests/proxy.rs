@@ -3,8 +3,7 @@
 //! Dropping the proxy kills it, and fails the test if it has panicked.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
@@ -14,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::command::{self, without_host_env};
 use crate::driver::Driver;
+use crate::http;
 use crate::server::free_address;
 
 /// The limit of every wait. Only a hang reaches it.
@@ -86,12 +86,9 @@ impl Proxy {
     }
 
     fn try_get(&self, path: &str) -> Option<(u16, String)> {
-        let (mut stream, mut answer) = (TcpStream::connect(self.metrics_address).ok()?, String::new());
-        stream.set_read_timeout(Some(WAIT_LIMIT)).ok()?;
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
-        stream.read_to_string(&mut answer).ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
-        Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
+        http::try_exchange(self.metrics_address, format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+            .ok()
+            .map(http::as_text)
     }
 
     /// Returns the labels and the value of each sample of a metric, which is named without `ringkeeper_proxy_`.

@@ -8,6 +8,7 @@ use std::process::{self, Command};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::needs;
 use crate::{command, peers};
 
 /// The lowest limit on locked memory that container engines commonly set.
@@ -44,6 +45,7 @@ pub struct Sandbox {
 impl Sandbox {
     /// Creates a sandbox with 64 KiB of locked memory.
     pub fn new(io_uring: IoUring) -> Self {
+        needs::root();
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed) % UIDS_PER_PROCESS;
         Self { io_uring, memlock_kib: MEMLOCK_KIB, uid: UID_FIRST + process::id() * UIDS_PER_PROCESS + number }

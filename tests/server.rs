@@ -8,6 +8,7 @@
 //!
 //! Ports are allocated sequentially from below the kernel's ephemeral range.
 
+use std::env;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -152,6 +153,7 @@ impl Settings {
     /// Runs Ringkeeper on `driver`. At each start, the server's log must confirm it. ZooKeeper ignores this.
     #[must_use]
     pub fn driver(self, driver: Driver) -> Self {
+        driver.require();
         Self { driver: Some(driver), ..self.property(driver::SETTING, driver) }
     }
 
@@ -526,14 +528,19 @@ fn data_dir(directory: &Path) -> PathBuf {
     directory.join("data")
 }
 
-/// Returns an unused loopback address. Each process starts its search at a different port, and threads share a counter.
+/// Returns an unused loopback address.
+///
+/// The port is free again until its user binds it. Tests that nextest runs at the same time therefore take their ports from
+/// separate parts of the range. Each process starts at a different port of its part, and threads share a counter.
 pub fn free_address() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let span = PORT_END - PORT_FIRST;
+    let number = |name| env::var(name).ok()?.parse::<u32>().ok();
+    let (part, parts) = number("NEXTEST_TEST_GLOBAL_SLOT").zip(number("NEXTEST_TEST_THREADS")).unwrap_or((0, 1));
+    let span = (PORT_END - PORT_FIRST) / parts;
+    // Fibonacci hashing spreads neighbouring process ids over the range.
+    let start = process::id().wrapping_mul(0x9e37_79b1) % span;
     for _ in 0..span {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        // Fibonacci hashing spreads neighbouring process ids over the range.
-        let offset = process::id().wrapping_mul(0x9e37_79b1).wrapping_add(step.wrapping_mul(7)) % span;
+        let offset = part * span + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % span;
         let port = u16::try_from(PORT_FIRST + offset).expect("the range lies below 65536");
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         if TcpListener::bind(address).is_ok() {

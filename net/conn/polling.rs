@@ -2,10 +2,6 @@
 
 use std::io;
 use std::task::{Context, Poll};
-use std::time::Duration;
-
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::net::sockopt;
 
 use super::Connection;
 
@@ -21,19 +17,13 @@ impl Connection {
 
     /// Returns whether the peer has closed or reset the connection, even if some of its bytes are still unread.
     pub fn has_peer_closed(&self) -> bool {
-        let is_closed =
-            |socket| poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1);
-        self.stream.descriptor().is_some_and(is_closed)
+        self.stream.has_peer_closed()
     }
 
     /// Closes the connection so that dropping it sends a reset. Bytes that the kernel has not sent by then are discarded.
     pub fn reset_on_drop(&self) {
         // An orderly shutdown remains if the option cannot be set.
-        if self
-            .stream
-            .descriptor()
-            .is_some_and(|socket| sockopt::set_socket_linger(socket, Some(Duration::ZERO)).is_ok())
-        {
+        if self.stream.reset_on_drop().is_ok() {
             self.is_closed.set(true);
         }
     }

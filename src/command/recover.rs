@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use config::Config;
 use output::outln;
+use server::host::OsHost;
 use server::recover::{Decision, Plan, Recovered, Report, recover};
 
 use super::defines::Defines;
@@ -48,7 +49,8 @@ pub(super) struct Arguments {
 /// Exits with 0 if the member is recovered or a dry run found no objection, with 1 if the recovery is refused or not
 /// confirmed, and with 3 if the member is running or has no usable data.
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
-    let work = async |config: &Config| recover(config, &arguments.assume_lost, |plan| decide(arguments, plan)).await;
+    let work =
+        async |config: &Config| recover::<OsHost>(config, &arguments.assume_lost, |plan| decide(arguments, plan)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), work, print_outcome)
 }
 

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use client::connect_string::Address;
@@ -117,10 +117,10 @@ async fn tick(worker: Rc<Worker>) {
     let mut has_skipped = false;
     loop {
         let interval = Duration::from_millis(worker.config().options.check_interval_ms.unsigned_abs());
-        let due = Instant::now() + interval;
+        let due = runtime::now() + interval;
         runtime::sleep_until(due).await;
         // After a pause of the proxy itself, the members' answers must be read before any of them counts as overdue.
-        has_skipped = !has_skipped && due.elapsed() > interval;
+        has_skipped = !has_skipped && runtime::since(due) > interval;
         if !has_skipped {
             worker.pool.borrow_mut().on_tick(worker.now());
             worker.perform_actions();
@@ -138,17 +138,17 @@ async fn check_health(worker: Rc<Worker>) {
 /// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
 /// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
-    let (mut current, mut in_step_at) = ((Vec::new(), 0), Instant::now());
+    let (mut current, mut in_step_at) = ((Vec::new(), 0), runtime::now());
     loop {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
-        let refresh_at = Instant::now() + LIST_REFRESH_INTERVAL;
+        let refresh_at = runtime::now() + LIST_REFRESH_INTERVAL;
         loop {
             if is_any_in_step(&worker, &members) {
-                in_step_at = Instant::now();
+                in_step_at = runtime::now();
             }
             let is_missing = |server: &&Server| members.iter().all(|member| member.address != server.address);
-            let fallback = config.options.server.iter().filter(|_| in_step_at.elapsed() >= FALL_BACK_AFTER);
+            let fallback = config.options.server.iter().filter(|_| runtime::since(in_step_at) >= FALL_BACK_AFTER);
             let list: Vec<_> = members.iter().chain(fallback.filter(is_missing)).cloned().collect();
             let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
             if is_new_choice || (&list, members.len()) != (&current.0, current.1) {
@@ -156,7 +156,7 @@ async fn follow_members(worker: Rc<Worker>) {
                 current = (list, members.len());
             }
             runtime::sleep(LIST_POLL_INTERVAL).await;
-            if worker.take_stale_list() || Instant::now() >= refresh_at {
+            if worker.take_stale_list() || runtime::now() >= refresh_at {
                 break;
             }
         }

@@ -1,7 +1,7 @@
 //! A reverse proxy for ZooKeeper's client protocol. When a member fails, the proxy moves its sessions to another member
 //! while the clients stay connected.
 //!
-//! [`core`] makes all decisions and does no I/O, so the simulator runs it unchanged. The other modules drive it:
+//! [`core`] makes all decisions and does no I/O. The other modules drive it:
 //!
 //! - [`options`] defines the settings, and [`config`] validates them and reads the certificates.
 //! - [`service`] starts, reloads and stops the threads. Each runs an `event_loop` with a `worker`'s state, and shares

@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use runtime::blocking::ThreadPool;
+use runtime::blocking::{self, ThreadPool};
 
 /// The age from which a result is looked up again.
 const REFRESH_AFTER: Duration = Duration::from_secs(2);
@@ -67,20 +67,20 @@ impl Resolver {
     fn begin_lookup(&self, host: &str) -> bool {
         let mut names = self.names.borrow_mut();
         if let Some(entry) = names.get_mut(host) {
-            return entry.finished_at.take_if(|at| at.elapsed() >= REFRESH_AFTER).is_some();
+            return entry.finished_at.take_if(|at| runtime::since(*at) >= REFRESH_AFTER).is_some();
         }
-        names.retain(|_, entry| entry.finished_at.is_none_or(|at| at.elapsed() < FORGET_AFTER));
+        names.retain(|_, entry| entry.finished_at.is_none_or(|at| runtime::since(at) < FORGET_AFTER));
         names.insert(host.into(), Entry::default());
         true
     }
 
     async fn look_up(self: Rc<Self>, host: Box<str>) {
         let name = host.clone();
-        let lookup = move || (&*name, 0).to_socket_addrs().map(|all| all.map(|at| at.ip()).collect::<Vec<_>>());
+        let lookup = move || blocking::resolve(&name).map(|all| all.iter().map(|at| at.ip()).collect::<Vec<_>>());
         let found = self.threads.run(lookup).await.unwrap_or_else(|error| Err(io::Error::other(error)));
         let mut names = self.names.borrow_mut();
         let entry = names.entry(host).or_default();
-        entry.finished_at = Some(Instant::now());
+        entry.finished_at = Some(runtime::now());
         entry.addresses = Some(match (found, entry.addresses.take()) {
             (Ok(mut new), Some(Ok(old))) => {
                 new.sort_by_key(|address| old.first() != Some(address));

@@ -13,6 +13,7 @@ use runtime::{Driver, Executor};
 
 use crate::admission::Admission;
 use crate::config::Config;
+use crate::core::Stats;
 use crate::event_loop::{self, Message};
 use crate::http::{self, Monitored};
 use crate::port_check;
@@ -28,6 +29,14 @@ pub struct Proxy {
     config: Arc<Config>,
     shared: Arc<Monitored>,
     threads: Vec<JoinHandle<()>>,
+}
+
+/// One of the threads that serve a proxy's clients, before it runs.
+pub struct ProxyThread {
+    index: usize,
+    config: Arc<Config>,
+    shared: Arc<Monitored>,
+    mailbox: Receiver<Message>,
 }
 
 /// Calls a function when it is dropped, which includes a panic.
@@ -53,6 +62,23 @@ impl Proxy {
                 "the open-file limit of {descriptors} is too low; raise it with ulimit -n or LimitNOFILE"
             ));
         }
+        let (mut proxy, threads) = Proxy::new(config, capacity);
+        // The first thread accepts clients, so it starts last.
+        for thread in threads.into_iter().rev() {
+            proxy.start_thread(thread, on_exit.clone())?;
+        }
+        if let Some(address) = &proxy.config.options.metrics_listen {
+            let listener = event_loop::resolve(address).and_then(|all| TcpListener::bind(&*all));
+            let started = listener.and_then(|listener| http::start(listener, Arc::clone(&proxy.shared)));
+            started.map_err(|error| format!("cannot listen on {address} for HTTP: {error}"))?;
+        }
+        port_check::spawn(Arc::clone(&proxy.config), Arc::clone(&proxy.shared));
+        Ok(proxy)
+    }
+
+    /// Creates a proxy for at most `capacity` clients. The caller must run each of its threads on an executor.
+    pub fn new(config: Config, capacity: usize) -> (Proxy, Vec<ProxyThread>) {
+        let count = config.threads();
         let (senders, mailboxes): (Vec<_>, Vec<_>) = (0..count).map(|_| async_channel::unbounded()).unzip();
         let shared = Arc::new(Monitored {
             threads: senders,
@@ -62,19 +88,21 @@ impl Proxy {
             failed_reloads: 0.into(),
             is_stopping: false.into(),
         });
-        let mut proxy = Proxy { config: Arc::new(config), shared, threads: Vec::new() };
+        let proxy = Proxy { config: Arc::new(config), shared, threads: Vec::new() };
         proxy.publish_limit();
-        // The first thread accepts clients, so it starts last.
-        for (index, mailbox) in mailboxes.into_iter().enumerate().rev() {
-            proxy.start_thread(index, mailbox, on_exit.clone())?;
-        }
-        if let Some(address) = &proxy.config.options.metrics_listen {
-            let listener = event_loop::resolve(address).and_then(|all| TcpListener::bind(&*all));
-            let started = listener.and_then(|listener| http::start(listener, Arc::clone(&proxy.shared)));
-            started.map_err(|error| format!("cannot listen on {address} for HTTP: {error}"))?;
-        }
-        port_check::spawn(Arc::clone(&proxy.config), Arc::clone(&proxy.shared));
-        Ok(proxy)
+        let thread = |(index, mailbox)| ProxyThread {
+            index,
+            config: Arc::clone(&proxy.config),
+            shared: Arc::clone(&proxy.shared),
+            mailbox,
+        };
+        let threads = mailboxes.into_iter().enumerate().map(thread).collect();
+        (proxy, threads)
+    }
+
+    /// Returns the totals of each thread, or nothing once the proxy stops.
+    pub async fn stats(&self) -> Vec<Stats> {
+        self.shared.reports().await.into_iter().flatten().map(|report| report.stats).collect()
     }
 
     /// Reads the configuration file and the certificates again. If that fails, the old ones stay in use. Either outcome is
@@ -122,35 +150,27 @@ impl Proxy {
         self.shared.connections_max.store(limit as u64, Ordering::Relaxed);
     }
 
-    fn start_thread(
-        &mut self,
-        index: usize,
-        mailbox: Receiver<Message>,
-        on_exit: impl Fn() + Send + 'static,
-    ) -> Result<(), String> {
-        let (config, shared, (report, outcome)) = (Arc::clone(&self.config), Arc::clone(&self.shared), mpsc::channel());
+    fn start_thread(&mut self, thread: ProxyThread, on_exit: impl Fn() + Send + 'static) -> Result<(), String> {
+        let (name, (report, outcome)) = (format!("proxy-{}", thread.index), mpsc::channel());
         let body = move || {
             let _on_exit = OnDrop(on_exit);
-            if let Err(problem) = run_thread(index, config, &shared, mailbox, || drop(report.send(Ok(())))) {
+            if let Err(problem) = thread.block_on(|| drop(report.send(Ok(())))) {
                 drop(report.send(Err(problem)));
             }
         };
-        let spawned = thread::Builder::new().name(format!("proxy-{index}")).spawn(body);
+        let spawned = thread::Builder::new().name(name).spawn(body);
         self.threads.push(spawned.map_err(|error| format!("cannot start a thread: {error}"))?);
         outcome.recv().unwrap_or_else(|_| Err("a thread failed while it started".to_owned()))
     }
 }
 
-fn run_thread(
-    index: usize,
-    config: Arc<Config>,
-    shared: &Monitored,
-    mailbox: Receiver<Message>,
-    on_started: impl FnOnce(),
-) -> Result<(), String> {
-    let executor = Executor::new(Driver::from_name(&config.options.runtime)).map_err(|error| error.to_string())?;
-    tracing::info!(driver = %executor.driver(), thread = index, "runtime chosen");
-    executor.run(async {
+impl ProxyThread {
+    /// Serves clients on the current executor until the proxy stops. Calls `on_started` once its ports are open.
+    ///
+    /// # Errors
+    /// A port cannot be opened.
+    pub async fn run(self, on_started: impl FnOnce()) -> Result<(), String> {
+        let ProxyThread { index, config, shared, mailbox } = self;
         let worker = Worker::new(config, shared.threads.len());
         let listeners =
             if index == 0 { event_loop::listen(&worker, &shared.admission, &shared.threads)? } else { Vec::new() };
@@ -160,5 +180,12 @@ fn run_thread(
             listener.cancel().await;
         }
         Ok(())
-    })
+    }
+
+    fn block_on(self, on_started: impl FnOnce()) -> Result<(), String> {
+        let driver = Driver::from_name(&self.config.options.runtime);
+        let executor = Executor::new(driver).map_err(|error| error.to_string())?;
+        tracing::info!(driver = %executor.driver(), thread = self.index, "runtime chosen");
+        executor.run(self.run(on_started))
+    }
 }

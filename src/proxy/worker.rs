@@ -77,7 +77,7 @@ impl Worker {
             membership: RefCell::default(),
             threads,
             config: RefCell::new(config),
-            started: Instant::now(),
+            started: runtime::now(),
             clients: RefCell::default(),
             memory: RefCell::default(),
             checks: RefCell::default(),
@@ -104,7 +104,7 @@ impl Worker {
     }
 
     pub fn now(&self) -> Millis {
-        Millis::new(self.started.elapsed().as_millis() as i64)
+        Millis::new(runtime::since(self.started).as_millis() as i64)
     }
 
     pub fn instant(&self, time: Millis) -> Instant {

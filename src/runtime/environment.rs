@@ -55,6 +55,10 @@ pub trait SimulatedStream: Send {
     fn poll_write(&self, waker: Option<&Waker>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>>;
     /// Ends the stream after the bytes that were written.
     fn shutdown(&self);
+    /// Makes dropping it send a reset.
+    fn reset_on_drop(&self);
+    /// Returns whether the other side has closed or reset the connection.
+    fn has_peer_closed(&self) -> bool;
     /// Returns this side's address.
     fn local_addr(&self) -> SocketAddr;
     /// Returns the other side's address.

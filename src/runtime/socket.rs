@@ -15,6 +15,7 @@ use std::{fmt, io, io::IoSlice};
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use glommio::net::{TcpListener, TcpStream};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, SocketFlags, SocketType};
 
@@ -154,6 +155,28 @@ impl Stream {
             Backend::Simulated(stream) => stream.shutdown(),
         }
         Ok(())
+    }
+
+    /// Makes dropping the socket send a reset, and discard the bytes that have not been sent.
+    ///
+    /// # Errors
+    /// The system call fails.
+    pub fn reset_on_drop(&self) -> io::Result<()> {
+        match self.backend() {
+            Backend::Os(socket) => net::sockopt::set_socket_linger(socket, Some(Duration::ZERO))?,
+            Backend::Simulated(stream) => stream.reset_on_drop(),
+        }
+        Ok(())
+    }
+
+    /// Returns whether the peer has closed or reset the connection, even if some of its bytes are still unread.
+    pub fn has_peer_closed(&self) -> bool {
+        match self.backend() {
+            Backend::Os(socket) => {
+                poll(&mut [PollFd::new(&socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+            }
+            Backend::Simulated(stream) => stream.has_peer_closed(),
+        }
     }
 
     /// Returns this side's address.

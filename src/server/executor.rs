@@ -53,6 +53,7 @@ use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::start::dump::DumpEntry;
 use crate::task::notify::Notify;
 use crate::task::request_channel::RequestChannel;
+use crate::task::work;
 use crate::{member_list, monitor};
 use shared::Shared;
 use turn::Roles;
@@ -119,6 +120,7 @@ impl ExecutorContext {
 /// # Errors
 /// A role failed to start, or the server had to stop.
 pub async fn run_executor<H: Host>(common: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
+    work::set_slice_halvings(H::limits().slice_halvings);
     let relief = Rc::new(Notify::default());
     let Wired { serve, replica, log, link, heartbeat, loaded } = wiring.connect(&relief).await;
     let paths = DataPaths::new(&common.config);

@@ -19,6 +19,9 @@ pub trait Host: 'static {
     /// The file system that holds the data.
     type Disk: Disk;
 
+    /// Whether other processes can reach the data directories, so that a command must lock them.
+    const NEEDS_LOCKS: bool;
+
     /// Returns a new handle to the file system, for use on the current executor.
     fn disk() -> Self::Disk;
 
@@ -48,6 +51,8 @@ pub struct FixedLimits {
     pub result_buffer_bytes_max: usize,
     /// How many threads load a state.
     pub load_threads: LoadThreads,
+    /// How often the size of every slice of work is halved.
+    pub slice_halvings: u32,
 }
 
 /// The operating system.
@@ -55,6 +60,8 @@ pub enum OsHost {}
 
 impl Host for OsHost {
     type Disk = OsDisk;
+
+    const NEEDS_LOCKS: bool = true;
 
     fn disk() -> OsDisk {
         OsDisk::new()
@@ -75,6 +82,7 @@ impl Host for OsHost {
             election_settle_ms: ElectionSettings::default().settle_ms,
             result_buffer_bytes_max: usize::MAX,
             load_threads: LoadThreads::Two,
+            slice_halvings: 0,
         }
     }
 }

@@ -19,6 +19,7 @@ use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 
 use crate::error::RunError;
+use crate::host::Host;
 use crate::log::recovery::survivor::Survivor;
 use crate::security::audit::{self, AuditOutcome};
 use report::Position;
@@ -67,7 +68,7 @@ pub struct Recovered {
 ///
 /// # Errors
 /// The member is running or has no usable data, the other members offer a better way, or `decide` declines.
-pub async fn recover(
+pub async fn recover<H: Host>(
     config: &Config,
     assumed_lost: &[u64],
     decide: impl FnOnce(&Plan) -> Decision,
@@ -75,7 +76,7 @@ pub async fn recover(
     let Some(membership) = &config.membership else {
         return Err(refused("this configuration is that of a standalone server, which needs no majority: start it"));
     };
-    let survivor = Survivor::open(config, membership).await?;
+    let survivor = Survivor::<H>::open(config, membership).await?;
     let (me, epochs) = (membership.my_id, survivor.epochs());
     if let Some(recovered) = outcome(epochs, true) {
         return Ok(Some(recovered));
@@ -101,7 +102,7 @@ pub async fn recover(
 /// Asks the other members, and returns what they have unless that is a reason not to recover.
 async fn check_others(
     membership: &Membership,
-    survivor: &Survivor,
+    survivor: &Survivor<impl Host>,
     assumed_lost: &[u64],
 ) -> Result<Vec<(Sid, Report)>, RunError> {
     let (lists, epochs) = (&survivor.electorate, survivor.epochs());
@@ -115,7 +116,7 @@ async fn check_others(
 }
 
 /// Saves the epochs. The audit log records the attempt first, so that a crash cannot hide a recovery.
-async fn save(config: &Config, survivor: &Survivor, epochs: Epochs) -> Result<(), RunError> {
+async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -> Result<(), RunError> {
     let settings = config.local.audit.as_ref();
     if let Some(file) = settings.and_then(|settings| settings.file.as_ref()) {
         audit::open(file).map_err(|source| RunError::Audit { file: file.clone(), source })?;

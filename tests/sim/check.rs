@@ -61,6 +61,16 @@ pub enum Change {
         /// The owning session if this creates an ephemeral znode. `None` for other creates and for all updates.
         owner: Option<Session>,
     },
+    /// Creates a container or a TTL znode.
+    CreateTransient {
+        /// The znode.
+        path: Path,
+    },
+    /// Deletes a container or a TTL znode that is due.
+    Reap {
+        /// The znode.
+        path: Path,
+    },
     /// Sets the values of two existing znodes.
     SetBoth {
         /// The two znodes.
@@ -128,6 +138,8 @@ pub enum Answer {
     Value(Option<WriteId>),
     /// The zxid at which the znode's value was set. `None` if the znode does not exist; a watch is set even then.
     ModifiedAt(Option<Zxid>),
+    /// The [digest](state::digest_of) of the root's children.
+    Children(u64),
 }
 
 /// An event that the checks observe.
@@ -309,6 +321,17 @@ impl Checks {
                 Ok(())
             }
         }
+    }
+
+    /// Ends the history at `kept`, because `recover` or `restore` has lost the rest. Returns the sessions that have seen
+    /// a lost transaction, each with the last one.
+    ///
+    /// # Errors
+    /// As [`Checks::finish`], for what has happened so far.
+    pub fn rewind(&mut self, kept: Zxid) -> Result<Vec<(Session, Zxid)>, String> {
+        self.finish()?;
+        self.history.truncate(kept);
+        Ok(self.sessions.rewind(kept))
     }
 
     /// Runs the checks that need the complete history. Call it when the run is over.

@@ -117,6 +117,25 @@ pub enum CrashPoint {
     Aimed(u64),
 }
 
+/// How the operator brings an ensemble back after a disaster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Remedy {
+    /// `recover` runs on the only member that has kept its disk. The others start empty when the fault ends.
+    Recover {
+        /// That member.
+        survivor: NodeId,
+    },
+    /// No disk is left, and every member is restored from the same backup.
+    Restore,
+}
+
+impl Remedy {
+    /// Returns whether the operator runs a command on `node`.
+    pub fn runs_on(self, node: NodeId) -> bool {
+        self == Remedy::Restore || self == Remedy::Recover { survivor: node }
+    }
+}
+
 /// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
@@ -157,6 +176,13 @@ pub enum Fault {
         node: NodeId,
         /// What happens to which file.
         damage: Damage,
+    },
+    /// All servers lose power, and all or all but one lose their disks.
+    Disaster {
+        /// The number of servers.
+        servers: usize,
+        /// What the operator does.
+        remedy: Remedy,
     },
     /// All packets from one set of nodes to another are dropped.
     OneWay {
@@ -285,6 +311,7 @@ impl fmt::Display for Fault {
             Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
             Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
             Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),
+            Self::Disaster { remedy, .. } => write!(f, "disaster, and then {remedy:?}"),
             Self::OneWay { from, to } => write!(f, "cut {} -> {}", Nodes(*from), Nodes(*to)),
             Self::Partition { one, other } => write!(f, "cut {} <-> {}", Nodes(*one), Nodes(*other)),
             Self::Loss { percent } => write!(f, "{percent} % of datagrams lost"),
@@ -328,6 +355,15 @@ pub struct FaultPlan {
 }
 
 impl FaultPlan {
+    /// Adds the faults of `next`, which begins when all faults of this plan have been over for `pause`.
+    pub fn append(&mut self, pause: Micros, next: FaultPlan) {
+        let start = self.quiet_from + pause;
+        let delay =
+            |planned: PlannedFault| PlannedFault { begin: planned.begin + start, end: planned.end + start, ..planned };
+        self.faults.extend(next.faults.into_iter().map(delay));
+        self.quiet_from = start + next.quiet_from;
+    }
+
     /// Returns a copy of the plan without the fault at `index`. `quiet_from` is unchanged.
     #[must_use]
     pub fn without(&self, index: usize) -> Self {

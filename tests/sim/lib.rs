@@ -26,3 +26,7 @@ pub mod tasks;
 pub mod time;
 pub mod trace;
 pub mod world;
+
+/// The server's allocator, which also makes runs faster.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,13 +1,14 @@
 //! Runs seeds in the deterministic simulator.
 //!
 //! ```text
-//! sim [--protocol zab|recipes|proxy|overload|paxos] [--seed N] [--seeds N] [--profile NAME] [--jobs N]
+//! sim [--protocol zab|disaster|recipes|proxy|overload|paxos] [--seed N] [--seeds N] [--profile NAME] [--jobs N]
 //!     [--story none|notes|messages]
 //! ```
 //!
 //! `zab`, the default, simulates an ensemble of the real server. With `recipes`, its clients use locks, queues and the
 //! other recipes: each kind in turn, or only the one named by `--recipe NAME` (for example `Lock`). With `overload`, they
-//! cause bursts of work, and no faults are injected. With `proxy`, they connect through two proxies.
+//! cause bursts of work, and no faults are injected. With `proxy`, they connect through two proxies. With
+//! `disaster`, most members are lost for good, and the operator uses `recover` or `restore`.
 //!
 //! `--seed N` alone prints the trace of that seed as a timeline. `--story messages` includes every message, and
 //! `--story none` omits the trace. `--seeds N` runs N consecutive seeds and stops at the first failure, which it
@@ -28,6 +29,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use client::injected_bug::InjectedClientBug;
+use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::forger::ForgedTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::bugs::ProxyBug;
@@ -38,7 +40,7 @@ use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
 use sim::paxos::Bug;
 use sim::paxos::trial::PaxosTrial;
-use sim::run::{Failure, Range, Trial, run_seeds};
+use sim::run::{Failure, Range, Summary, Trial, run_seeds};
 use sim::trace::Detail;
 
 /// The number of trace lines printed for a failing seed. The failure is at the end of the trace.
@@ -95,6 +97,7 @@ fn main() -> ExitCode {
             ("--protocol", _, "overload") => wish.protocol = "overload",
             ("--protocol", _, "zab") => wish.protocol = "zab",
             ("--protocol", _, "recipes") => wish.protocol = "recipes",
+            ("--protocol", _, "disaster") => wish.protocol = "disaster",
             ("--protocol", _, "proxy") => wish.protocol = "proxy",
             ("--bug", _, name) if ProxyBug::from_name(name).is_some() => wish.proxy_bug = ProxyBug::from_name(name),
             ("--recipe", _, name) if Recipe::ALL.iter().any(|recipe| format!("{recipe:?}") == name) => {
@@ -123,6 +126,10 @@ fn main() -> ExitCode {
             }
         }
     }
+    run(wish)
+}
+
+fn run(wish: SimOptions) -> ExitCode {
     match wish.protocol {
         "paxos" => play(&PaxosTrial { profile: wish.profile, bug: wish.bug.unwrap_or_default() }, &wish),
         "proxy" => {
@@ -131,6 +138,7 @@ fn main() -> ExitCode {
             println!("totals of the proxies: {:?}", trial.into_totals());
             code
         }
+        "disaster" => play(&DisasterTrial { profile: wish.profile }, &wish),
         "overload" => play(&OverloadTrial, &wish),
         "recipes" => play(&RecipeTrial { recipe: wish.recipe, profile: wish.profile, mistake: wish.mistake }, &wish),
         _ if wish.trusts_stale_list => play(&StaleListTrial, &wish),
@@ -161,9 +169,11 @@ fn run_many_seeds(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
     let begun = Instant::now();
     let summary = run_seeds(trial, &wish.range);
     let seconds = begun.elapsed().as_secs_f64();
-    let (played, events) = (summary.played, summary.events);
-    let profile = wish.profile.name();
-    println!("{profile}: {played} seeds, {events} events in {seconds:.1} s, {:.0} seeds/s", played as f64 / seconds);
+    let Summary { played, events, fingerprint, .. } = summary;
+    let (profile, rate) = (wish.profile.name(), played as f64 / seconds);
+    println!(
+        "{profile}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
+    );
     let Some(failure) = summary.failure else { return ExitCode::SUCCESS };
     report(&failure, wish);
     ExitCode::FAILURE

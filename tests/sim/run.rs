@@ -67,6 +67,8 @@ pub struct Summary {
     pub played: u64,
     /// The total number of events in all runs.
     pub events: u64,
+    /// The sum of the fingerprints of all runs.
+    pub fingerprint: u64,
     /// The first failure.
     pub failure: Option<Failure>,
 }
@@ -75,7 +77,7 @@ pub struct Summary {
 pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
     let next = AtomicU64::new(range.first);
     let lowest = AtomicU64::new(u64::MAX);
-    let events = AtomicU64::new(0);
+    let (events, fingerprint) = (AtomicU64::new(0), AtomicU64::new(0));
     let end = range.first + range.seeds;
     thread::scope(|scope| {
         for _ in 0..range.jobs.max(1) {
@@ -86,7 +88,8 @@ pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
                         return;
                     }
                     let (verdict, story) = play(trial, seed, trial.plan(seed), Detail::Nothing);
-                    events.fetch_add(story.map_or(0, |story| story.events()), Ordering::Relaxed);
+                    events.fetch_add(story.as_ref().map_or(0, Trace::events), Ordering::Relaxed);
+                    fingerprint.fetch_add(story.as_ref().map_or(0, Trace::fingerprint), Ordering::Relaxed);
                     if verdict.is_err() {
                         lowest.fetch_min(seed, Ordering::Relaxed);
                     }
@@ -98,8 +101,24 @@ pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
     Summary {
         played: failed.map_or(range.seeds, |seed| seed - range.first + 1),
         events: events.into_inner(),
+        fingerprint: fingerprint.into_inner(),
         failure: failed.map(|seed| shrink(trial, seed)),
     }
+}
+
+/// Runs `seeds` on this thread.
+///
+/// # Panics
+/// If one fails.
+pub fn assert_passes(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) {
+    if let Some((seed, message)) = first_failure(trial, seeds) {
+        panic!("seed {seed}: {message}\n{}", trial.plan(seed));
+    }
+}
+
+/// Runs `seeds` on this thread until one fails, and returns it with the violation.
+pub fn first_failure(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
+    seeds.into_iter().find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).0.err()?)))
 }
 
 /// Runs one seed and converts a panic into an error. The trace of a run that panicked is lost.

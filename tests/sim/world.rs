@@ -10,6 +10,7 @@
 
 mod context;
 mod inject;
+mod script;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ use storage::MemDisk;
 use support::random::Random;
 
 use crate::disk::SimDisk;
-use crate::faults::{Crash, Fault, FaultPlan};
+use crate::faults::{Crash, Fault, FaultPlan, Remedy};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
 use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Streams};
@@ -164,6 +165,8 @@ struct Machine<N: Node> {
     full: u32,
     /// The active faults that the process models.
     faults: Vec<Fault>,
+    /// What the operator does at the next boot.
+    remedy: Option<Remedy>,
     /// The events that arrived while the process was paused.
     held: VecDeque<Event<N::Datagram>>,
     disk: SimDisk,
@@ -224,6 +227,7 @@ impl<N: Node> World<N> {
                     paused: 0,
                     full: 0,
                     faults: Vec::new(),
+                    remedy: None,
                     held: VecDeque::new(),
                     disk: SimDisk::new(MemDisk::new(), split()),
                     clock: Clock::new(0, random.bits() % (1000 * SECOND), drift_ppm),
@@ -257,18 +261,24 @@ impl<N: Node> World<N> {
         let quiet_from = self.plan.quiet_from;
         while let Some(happening) = self.schedule.pop(quiet_from + bound) {
             self.dispatch(happening);
-            self.settle();
-            while let Some((node, word)) = self.reports.pop_front() {
-                match word {
-                    CheckerInput::Report(report) => judge.on_report(self.schedule.now(), node, report)?,
-                    CheckerInput::Crash(how) => judge.on_crash(self.schedule.now(), node, how),
-                }
-            }
+            self.conclude(judge)?;
             if self.schedule.now() >= quiet_from && judge.is_done() {
                 return Ok(());
             }
         }
         if judge.is_done() { Ok(()) } else { Err(judge.missing()) }
+    }
+
+    /// Delivers what the last event has caused at the same instant, and passes all reports to the checker.
+    fn conclude(&mut self, checker: &mut impl Checker<N>) -> Result<(), String> {
+        self.settle();
+        while let Some((node, input)) = self.reports.pop_front() {
+            match input {
+                CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
+                CheckerInput::Crash(how) => checker.on_crash(self.schedule.now(), node, how),
+            }
+        }
+        Ok(())
     }
 
     /// Returns the trace so far.
@@ -379,6 +389,7 @@ impl<N: Node> World<N> {
             disk: &slot.disk,
             streams: &self.streams,
             outputs: &mut self.outputs,
+            remedy: &mut slot.remedy,
             wants_notes: self.trace.wants(Detail::Notes),
             is_quiet: now >= self.plan.quiet_from,
             dialed: 0,

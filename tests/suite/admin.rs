@@ -1,51 +1,18 @@
 //! The admin port, compared with that of ZooKeeper 3.9.5.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use serde_json::Value;
 use support::client::{Handshake, Session};
+use support::http::{exchange, get, get_as, post};
 use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
-use crate::reaping::until;
 use crate::under_test;
-
-/// Sends a GET request and returns the status and body.
-pub fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    let (status, _, body) = get_as(address, path, None);
-    (status, String::from_utf8(body).expect("it answers in text"))
-}
-
-/// Sends a POST request and returns the status and body.
-pub fn post(address: SocketAddr, path: &str, body: &[u8]) -> (u16, String) {
-    let head = format!(
-        "POST {path} HTTP/1.0\r\nHost: {address}\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
-        body.len()
-    );
-    let (status, _, body) = exchange(address, &[head.as_bytes(), body].concat());
-    (status, String::from_utf8(body).expect("it answers in text"))
-}
-
-/// Sends a GET request with an optional `Authorization` header. Returns the status, headers and body.
-pub fn get_as(address: SocketAddr, path: &str, auth: Option<&str>) -> (u16, String, Vec<u8>) {
-    let auth = auth.map_or_else(String::new, |auth| format!("Authorization: {auth}\r\n"));
-    exchange(address, format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{auth}\r\n").as_bytes())
-}
-
-pub fn exchange(address: SocketAddr, request: &[u8]) -> (u16, String, Vec<u8>) {
-    let mut stream = TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
-    stream.write_all(request).expect("it listens");
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("it answers");
-    let head_len = answer.windows(4).position(|end| end == b"\r\n\r\n").expect("a head") + 4;
-    let body = answer.split_off(head_len);
-    let head = String::from_utf8(answer).expect("a head is text").to_lowercase();
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("HTTP begins with a status");
-    (status, head, body)
-}
 
 fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();

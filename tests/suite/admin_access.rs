@@ -16,11 +16,11 @@ use config::Define;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use support::certificates::Authority;
 use support::command::run;
+use support::http::{get_as, post};
 use support::server::{Server, Settings, free_address};
+use support::wait::until;
 
-use crate::admin::{get_as, post};
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::tls::authority;
 use crate::{start, under_test};
 

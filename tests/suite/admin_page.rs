@@ -3,7 +3,6 @@
 
 mod charts;
 
-use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::thread;
@@ -14,11 +13,11 @@ use support::browser::Browser;
 use support::client::Session;
 use support::command;
 use support::ensemble::{self, Ensemble};
+use support::http::get;
 use support::peers;
 use support::server::{Server, Settings, free_address};
 use support::wire::{Writer, opcode};
 
-use crate::admin::get;
 use crate::admin_access::SUPER_DIGEST;
 use crate::tls::authority;
 use crate::{start, under_test};
@@ -177,12 +176,9 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
 
 /// Sends a request that another site's script or an older browser could send. Returns the status and the response text.
 fn request(page: SocketAddr, head: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(page).expect("it listens");
     let text = format!("{head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(text.as_bytes()).expect("it listens");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers in text");
-    (answer[9..12].parse().expect("HTTP begins with a status"), answer)
+    let (status, head, body) = support::http::exchange(page, text.as_bytes());
+    (status, head + &String::from_utf8_lossy(&body))
 }
 
 #[test]

@@ -4,9 +4,9 @@ use std::fs;
 
 use support::client::Session;
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
-use crate::reaping::until;
 use crate::under_test;
 
 const LOGGER: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";

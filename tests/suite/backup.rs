@@ -15,11 +15,11 @@ use support::command::{Finished, without_host_env};
 use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
 
 use tempfile::TempDir;
 
 use crate::commands::{binary, ringkeeper};
-use crate::reaping::until;
 use crate::saved::{fill, long_session};
 use crate::under_test;
 

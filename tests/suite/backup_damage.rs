@@ -7,13 +7,13 @@ use std::process::Command;
 
 use support::command::Finished;
 use support::server::Server;
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::backup::{
     Following, backup, cli_on_backup, paths_below, restore, restore_elsewhere, start, unpack_saved_backup, zxid,
 };
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::saved::long_session;
 use crate::under_test;
 

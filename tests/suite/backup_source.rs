@@ -8,11 +8,11 @@ use support::command::Finished;
 use support::ensemble::{self, Ensemble, Mode};
 use support::network;
 use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::backup::{Following, backup, cli_on_backup, paths_below, restore_elsewhere};
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::saved::long_session;
 use crate::under_test;
 

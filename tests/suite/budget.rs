@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use support::client::{Connection, Handshake, Session};
+use support::four_letter::metric;
 use support::server::{Server, Settings};
+use support::wait::until;
 use support::wire::{Writer, code, opcode};
 
-use crate::disk_space::metric;
 use crate::layouts::on_each_layout;
-use crate::reaping::until;
 use crate::start;
 
 /// A value length close to the maximum that a request may carry.
@@ -157,8 +157,8 @@ fn watchers_that_do_not_read_share_one_budget() {
         most = most.max(grown(&server, before));
     }
     assert!(most < BUDGET_MIB + OVERHEAD_MIB, "{most} MiB more");
-    assert!(metric(&server, "zk_connections_let_go") > 0);
-    assert_eq!(metric(&server, "zk_connection_memory_limit_bytes"), (BUDGET_MIB as i64) << 20);
+    assert!(metric(server.address(), "zk_connections_let_go") > 0);
+    assert_eq!(metric(server.address(), "zk_connection_memory_limit_bytes"), (BUDGET_MIB as i64) << 20);
     assert_served(&mut small);
 }
 
@@ -269,13 +269,13 @@ fn check_sessions_survive_a_stalled_disk(settings: Settings) {
     });
     // Send more writes than may be queued for the disk.
     let asked: Vec<i32> = (0..6).map(|_| writer.send(opcode::SET_DATA, &body)).collect();
-    until("the server stops reading the writer", || metric(&server, "zk_connections_not_read") > 0);
+    until("the server stops reading the writer", || metric(server.address(), "zk_connections_not_read") > 0);
     held.send(opcode::SET_DATA, &body);
     // This session's pings are queued after a request that the server does not read. Another session, with four times
     // its timeout, sends nothing.
     until("the silent session expires", || {
         held.connection().send_frame(&Writer::new().int(-2).int(opcode::PING).done());
-        metric(&server, "zk_stale_sessions_expired") > 0
+        metric(server.address(), "zk_stale_sessions_expired") > 0
     });
     drop(disk);
     assert_eq!(held.receive_reply().expect("the session is still alive").err, code::OK);

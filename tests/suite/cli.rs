@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::Ensemble;
+use support::needs;
 use support::server::{Server, Settings};
 
 use crate::commands::binary;
@@ -173,7 +174,7 @@ struct InteractiveCli {
 impl InteractiveCli {
     fn open(server: &Server) -> InteractiveCli {
         let line = format!("{} cli -server {}", env!("CARGO_BIN_EXE_ringkeeper"), server.connect_string());
-        let mut script = Command::new("script");
+        let mut script = needs::program("script");
         script
             .args(["-qec", &line, "/dev/null"])
             .env("NO_COLOR", "1")

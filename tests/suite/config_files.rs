@@ -15,10 +15,10 @@ use support::certificates::{Authority, LOOPBACK, PASSWORD};
 use support::four_letter::ask;
 use support::namespace::{Kind as Separate, Namespace};
 use support::server::free_address;
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::under_test;
 
 /// One member's client, quorum and election ports.

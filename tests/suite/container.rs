@@ -15,11 +15,12 @@ use support::certificates::Authority;
 use support::client::Session;
 use support::command::{Finished, run, without_host_env};
 use support::namespace::{Kind, Namespace};
+use support::needs;
 use support::peers;
 use support::server::free_address;
+use support::wait::until;
 use tempfile::TempDir;
 
-use crate::reaping::until;
 use crate::suggested_commands::{install, install_script};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -235,7 +236,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
     // A port that listens only on 127.0.0.1 refuses this address, like that of a pod.
     let probed = ([127, 0, 0, 2], admin.port()).into();
-    until("it is ready", || TcpStream::connect(probed).is_ok() && crate::admin::get(probed, "/ready").0 == 200);
+    until("it is ready", || TcpStream::connect(probed).is_ok() && support::http::get(probed, "/ready").0 == 200);
 
     let exec = |name: &str, words: &[&str]| run(&mut container.exec(&container.path(name), &[], words), LIMIT);
     let list = |path| exec("bin/zkCli.sh", &["-server", &address.to_string(), "ls", path]);
@@ -268,7 +269,7 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
     let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
     let request = |source: &str, route: &str| {
         let (method, path) = route.split_once(' ').unwrap();
-        let mut curl = Command::new("curl");
+        let mut curl = needs::program("curl");
         curl.args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}", "-H", "Authorization: ip", "-X", method]);
         curl.args(["--interface", source, &format!("http://127.0.0.1:{port}{path}")]);
         run(&mut network.inside(&curl), LIMIT)

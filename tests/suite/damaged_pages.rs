@@ -18,8 +18,8 @@ use support::client::Session;
 use support::command::run;
 use support::four_letter::ask;
 use support::server::{Server, Settings, free_address};
+use support::wait::until;
 
-use crate::reaping::until;
 use crate::{start, under_test};
 
 /// How long a command may take.

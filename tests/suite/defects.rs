@@ -185,7 +185,7 @@ fn defect_11_a_container_flag_outside_multi_makes_a_persistent_node() {
     assert!(session.create("/container/child", b"", PERSISTENT).is_ok());
     assert_eq!(session.delete("/plain/child", -1), Ok(()));
     assert_eq!(session.delete("/container/child", -1), Ok(()));
-    crate::reaping::until("the real container is reaped", || session.exists("/container", false).is_err());
+    support::wait::until("the real container is reaped", || session.exists("/container", false).is_err());
     assert!(
         session.exists("/plain", false).is_ok(),
         "/plain became empty before the container did, and must still exist"

@@ -9,10 +9,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use support::command::{run, without_host_env};
 use support::ensemble::LIMIT;
 use support::four_letter::ask;
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::commands::{binary, ringkeeper};
-use crate::reaping::until;
 
 /// A `dev` process with a temporary directory of its own.
 struct Dev {

@@ -16,9 +16,9 @@ use std::time::Duration;
 use support::client::{Handshake, Session};
 use support::command::{Finished, run};
 use support::server::{Server, Settings, free_address};
+use support::wait::until;
 
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::{start, under_test};
 
 /// How long a command other than a running server may take. Only a server that starts by mistake comes close to it.

@@ -5,24 +5,18 @@ use std::fs;
 use std::thread;
 
 use support::client::{Handshake, Received, Session};
-use support::four_letter::ask;
-use support::server::{Server, Settings};
+use support::four_letter::metric;
+use support::server::Settings;
+use support::wait::until;
 use support::wire::{Writer, code, opcode};
 
 use crate::layouts::on_each_layout;
-use crate::reaping::until;
 use crate::start;
 
 /// The length of a value. A few such values fill one of the short segments used in tests.
 const LARGE: usize = 900_000;
 
 const EPHEMERAL: i32 = 1;
-
-pub fn metric(server: &Server, name: &str) -> i64 {
-    let report = ask(server.address(), "mntr").expect("mntr is allowed here");
-    let line = report.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t'));
-    line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no {name} in\n{report}"))
-}
 
 #[test]
 fn writes_wait_while_a_segment_is_made() {
@@ -45,7 +39,7 @@ fn writes_wait_while_a_segment_is_made() {
                 });
             }
         });
-        assert_eq!(metric(&server, "zk_log_has_room"), 1, "{layout}");
+        assert_eq!(metric(server.address(), "zk_log_has_room"), 1, "{layout}");
     });
 }
 
@@ -78,15 +72,15 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         let mut session = Session::open(server.address());
         let refused = write_until_refused(&mut session, 0);
         assert!(refused > 200, "{layout}: refused {refused} though two segments hold more");
-        assert_eq!(metric(&server, "zk_log_has_room"), 0, "{layout}");
-        assert!(metric(&server, "zk_writes_refused_no_space_count") > 0, "{layout}");
+        assert_eq!(metric(server.address(), "zk_log_has_room"), 0, "{layout}");
+        assert!(metric(server.address(), "zk_writes_refused_no_space_count") > 0, "{layout}");
         assert_holds(&mut session, refused);
         session.sync();
         assert_eq!(session.delete("/n0", -1), Err(code::SYSTEM_ERROR), "{layout}");
         assert_eq!(Session::handshake(server.address(), &Handshake::default()).unwrap_err(), Received::Closed);
 
         fs::remove_file(&ballast).expect("it is ours");
-        until("writes are accepted again", || metric(&server, "zk_log_has_room") == 1);
+        until("writes are accepted again", || metric(server.address(), "zk_log_has_room") == 1);
         // The session and its last seen zxid are still valid after the disk was full.
         assert_eq!(session.exists(&format!("/n{refused}"), false), Err(code::NO_NODE), "{layout}");
         session.create(&format!("/n{refused}"), &vec![refused as u8; 100_000], 0).expect(layout);
@@ -122,8 +116,8 @@ fn many_sessions_that_expire_at_once_are_all_closed() {
     let mut witness = Session::open(server.address());
     until("all of them expire", || {
         witness.call(opcode::PING, &[]).expect("the server is running");
-        metric(&server, "zk_global_sessions") == 1
+        metric(server.address(), "zk_global_sessions") == 1
     });
-    assert_eq!(metric(&server, "zk_ephemerals_count"), 0);
+    assert_eq!(metric(server.address(), "zk_ephemerals_count"), 0);
     assert_eq!(witness.children("/", false).unwrap(), ["zookeeper"]);
 }

@@ -4,9 +4,9 @@ use std::fs;
 
 use support::client::Session;
 use support::server::{Server, Settings, free_address};
+use support::wait::until;
 
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::under_test;
 
 fn doctor_report(server: &Server) -> String {

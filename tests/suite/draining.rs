@@ -12,13 +12,12 @@ use serde_json::{Value, json};
 use support::client::{Connection, Handshake, Received, Session};
 use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
-use support::four_letter::ask;
+use support::http::{get_as, post};
 use support::server::{self, Kind, Server, free_address};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
-use crate::admin::{get_as, post};
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::{start, under_test};
 
 const PING_XID: i32 = -2;
@@ -82,9 +81,7 @@ fn assert_fails(finished: &Finished, reason: &str) {
 }
 
 fn gauge(address: SocketAddr, name: &str) -> u64 {
-    let text = ask(address, "mntr").expect("it listens");
-    let value = text.lines().find_map(|line| line.strip_prefix(&format!("zk_{name}\t"))?.parse().ok());
-    value.unwrap_or_else(|| panic!("no {name} in {text}"))
+    support::four_letter::metric(address, &format!("zk_{name}")).cast_unsigned()
 }
 
 #[test]

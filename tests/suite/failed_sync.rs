@@ -5,17 +5,18 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use support::client::Session;
 use support::disk::FileSystem;
 use support::driver::Driver;
+use support::needs;
 use support::on_each_driver;
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
 use crate::commands::binary;
-use crate::reaping::until;
 
 /// The strategies that sync in the background and on the executor's own thread.
 const STRATEGIES: [&str; 2] = ["buffered", "blocking"];
@@ -62,7 +63,7 @@ fn one_failed_fdatasync_stops_a_server_on_epoll() {
         let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
         let segments = fs::read_dir(log_dir).expect("it is readable").map(|entry| entry.expect("listed").path());
         let first = segments.filter(|path| path.to_string_lossy().contains("/segment.")).min().expect("it has one");
-        let mut strace = Command::new("strace");
+        let mut strace = needs::program("strace");
         strace.args([
             "-f",
             "-o",

@@ -5,12 +5,12 @@ use std::{fs, thread};
 
 use support::client::Session;
 use support::disk::FileSystem;
+use support::four_letter::metric;
 use support::server::{Server, Settings};
+use support::wait::until;
 use support::wire::code;
 
-use crate::disk_space::metric;
 use crate::layouts::on_each_layout;
-use crate::reaping::until;
 use crate::start;
 
 /// mkfs.xfs needs at least 300 MiB.
@@ -80,7 +80,7 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         let refused = write_until_refused(&mut session, refused);
 
         fs::remove_file(&ballast).expect("it is ours");
-        until("writes are accepted again", || metric(&server, "zk_log_has_room") == 1);
+        until("writes are accepted again", || metric(server.address(), "zk_log_has_room") == 1);
         session.create(&path(refused), &value(refused), 0).expect("there is room");
         crash(&mut server);
         assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), refused + 1);
@@ -96,11 +96,11 @@ fn a_snapshotted_btrfs_fills_up_and_recovers() {
     let disk = server.disk().expect("it has its own");
     disk.run(r#"btrfs -q subvolume snapshot "$1" "$1/snapshot""#);
     let ballast = disk.fill();
-    until("it sees that the disk is full", || metric(&server, "zk_log_has_room") == 0);
+    until("it sees that the disk is full", || metric(server.address(), "zk_log_has_room") == 0);
     assert_eq!(session.create(&path(50), b"", 0), Err(code::SYSTEM_ERROR));
     assert_holds(&mut session, 50);
     fs::remove_file(&ballast).expect("it is ours");
-    until("writes are accepted again", || metric(&server, "zk_log_has_room") == 1);
+    until("writes are accepted again", || metric(server.address(), "zk_log_has_room") == 1);
     session.create(&path(50), &value(50), 0).expect("there is room");
     crash(&mut server);
     assert_holds(&mut session.reattach(server.address()).expect("sessions survive a crash"), 51);

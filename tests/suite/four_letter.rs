@@ -11,12 +11,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use support::client::Session;
+use support::four_letter::metric;
 use support::four_letter::{ask, ask_bytes};
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
-use crate::disk_space::metric;
-use crate::reaping::until;
 use crate::{start, under_test};
 
 /// How long the outputs may take to agree. This is well below the session timeout, and only a bug comes close to it.
@@ -372,8 +372,8 @@ fn a_dropped_connection_is_counted_and_a_closed_session_is_not() {
     let server = start(Settings::new());
     Session::open(server.address()).close();
     drop(Session::open(server.address()));
-    until("both are gone", || metric(&server, "zk_num_alive_connections") == 1);
-    assert_eq!(metric(&server, "zk_connection_drop_count"), 1);
+    until("both are gone", || metric(server.address(), "zk_num_alive_connections") == 1);
+    assert_eq!(metric(server.address(), "zk_connection_drop_count"), 1);
 }
 
 #[test]

@@ -6,8 +6,6 @@ mod matrix;
 mod memory;
 
 use std::fs;
-use std::io::{self, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -19,8 +17,6 @@ use support::server::Kind;
 const DAMAGED: &str = "this member's data is damaged: ";
 const HEALED: &str = "healed: ";
 const WAITING: &str = "have not elected a leader from which it could fetch";
-/// The log line of a member that begins to receive the leader's state.
-const FETCHING: &str = "receiving a snapshot from the leader";
 
 fn ringkeeper() -> Kind {
     Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into())
@@ -95,12 +91,7 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
         [0, 2].into_iter().for_each(|index| ensemble.spawn(index));
         ensemble
             .wait_for(WAITING, |ensemble| (ensemble.member(0).log().matches(WAITING).count() > waits).then_some(()));
-        let get = |path: &str| {
-            let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-            let mut stream = TcpStream::connect(ensemble.admin_address(0)).unwrap();
-            stream.write_all(request.as_bytes()).unwrap();
-            io::read_to_string(stream).unwrap()
-        };
+        let get = |path: &str| support::http::get(ensemble.admin_address(0), path).1;
         assert!(get("/ready").contains("data is damaged") && get("/metrics").contains("\nself_heal_waiting 1"));
         for index in [0, 2] {
             assert_not_serving(&ensemble, index);
@@ -160,40 +151,6 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
 }
 
-/// Regression: the healed member went on asking for snapshots, and the promise that comes with that is not counted.
-#[test]
-fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
-    let mut ensemble = Ensemble::start(&three(), settings());
-    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
-    // Member 0 does not win an election against a member with the same history.
-    ensemble.terminate(0);
-    damage_log(&ensemble, 0);
-    ensemble.restart(0);
-    ensemble.member(0).wait_for_log(HEALED);
-    ensemble.check_equal();
-    let snapshots = ensemble.member(0).log().matches(FETCHING).count();
-    ensemble.kill(ensemble.wait_for_leader());
-    ensemble.wait_for_leader();
-    ensemble.session(0).create("/later", b"", 0).expect("it serves");
-    assert_eq!(ensemble.member(0).log().matches(FETCHING).count(), snapshots);
-}
-
-/// Regression: the member fetched the state again and again without a pause.
-#[test]
-fn a_member_without_room_for_the_state_pauses_between_attempts() {
-    let mut ensemble = stopped_with_one_behind(settings().each(|settings| settings.disk_mib(16)));
-    damage_log(&ensemble, 0);
-    spawn_damaged(&mut ensemble, 0);
-    let ballast = ensemble.member(0).disk().expect("it has a disk of its own").fill();
-    [1, 2].into_iter().for_each(|index| ensemble.spawn(index));
-    let log = ensemble.member(0).wait_for_log("waits before it tries again");
-    let (before, _) = log.split_once("waits before it tries again").expect("it has just been found");
-    assert_eq!(before.matches(FETCHING).count(), 2, "{log}");
-    fs::remove_file(ballast).expect("the file is ours");
-    ensemble.wait_until_all_serve();
-    assert!(ensemble.check_equal().nodes.contains_key("/kept"));
-}
-
 #[test]
 fn a_damaged_member_heals_from_a_zookeeper_leader() {
     let kinds = [ringkeeper(), Kind::ZooKeeper395, Kind::ZooKeeper395];
@@ -205,15 +162,4 @@ fn a_damaged_member_heals_from_a_zookeeper_leader() {
     ensemble.member(0).wait_for_log(HEALED);
     ensemble.wait_until_all_serve();
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
-}
-
-#[test]
-fn a_damaged_member_exits_if_the_others_are_no_quorum() {
-    let mut ensemble = Ensemble::start(&[ringkeeper(), ringkeeper()], settings());
-    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
-    ensemble.terminate(0);
-    damage_log(&ensemble, 0);
-    ensemble.spawn(0);
-    assert_ne!(ensemble.wait_for_exit(0), Some(0));
-    ensemble.member(0).wait_for_log("ringkeeper repair ");
 }

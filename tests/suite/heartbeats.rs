@@ -1,15 +1,16 @@
 //! A member keeps its role while one of its executors is stalled, but not for longer than `syncLimit`.
 //!
 //! The tests stop one thread of a member with ptrace, which to the other threads looks like a long turn or a blocking call.
+//! The cases that need neither TLS nor ZooKeeper are in `tests/sim/scenario`.
 
 use std::fs;
 use std::process::{Child, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use support::client::{Handshake, Session};
 use support::ensemble::{self, Ensemble, Settings};
 use support::namespace::first_line;
+use support::needs;
 use support::peers;
 use support::server::Kind;
 
@@ -45,6 +46,7 @@ struct StoppedThread(Child);
 impl StoppedThread {
     /// Stops the executor whose thread name contains `role`.
     fn of(ensemble: &Ensemble, index: usize, role: &str) -> StoppedThread {
+        needs::root();
         let process = ensemble.member(index).process_id().expect("the member is running");
         let mut threads = fs::read_dir(format!("/proc/{process}/task")).expect("the member is running").flatten();
         let has_role = |thread: &fs::DirEntry| {
@@ -68,12 +70,6 @@ impl Drop for StoppedThread {
 /// Returns settings for one executor, with a `syncLimit` that no test reaches.
 fn patient() -> Settings {
     Settings::new().line("syncLimit", 200).property("ringkeeper.layout", "single")
-}
-
-/// Returns [`patient`] settings with a separate executor for the link.
-fn separate_link() -> Settings {
-    let cpu = tuning::Machine::read().cpus()[0].id;
-    patient().property("ringkeeper.layout", format!("replica+log+serve={cpu}/link={cpu}"))
 }
 
 fn start(members: usize, settings: Settings) -> Ensemble {
@@ -113,11 +109,6 @@ fn both_roles_survive(settings: Settings, role: &str) {
 }
 
 #[test]
-fn a_stalled_leader_and_a_stalled_follower_keep_their_roles() {
-    both_roles_survive(patient(), "replica");
-}
-
-#[test]
 fn stalled_members_keep_their_roles_with_quorum_tls() {
     let authority = tls::authority();
     let lines = tls::member_lines(&authority).into_iter();
@@ -125,72 +116,6 @@ fn stalled_members_keep_their_roles_with_quorum_tls() {
         lines.fold(patient().line("sslQuorum", true), |all, (key, value)| all.line(&key, value)),
         "replica",
     );
-}
-
-#[test]
-fn a_leader_keeps_its_role_while_a_separate_link_executor_is_stalled() {
-    let ensemble = start(3, separate_link());
-    survives_a_stall(&ensemble, ensemble.wait_for_agreement(), "link");
-}
-
-/// Such a follower cannot report its sessions. If it kept serving, clients would hold locks that the leader has released.
-#[test]
-fn a_follower_whose_link_executor_is_stalled_stops_serving() {
-    let ensemble = start(3, separate_link());
-    let follower = (ensemble.wait_for_agreement() + 1) % 3;
-    let before = elections(&ensemble)[follower];
-    let stopped = StoppedThread::of(&ensemble, follower, "link");
-    ensemble.wait_for("election", |ensemble| (elections(ensemble)[follower] > before).then_some(()));
-    let log = ensemble.member(follower).log();
-    assert!(!log.contains("no longer sending heartbeats"), "it waited for syncLimit: {log}");
-    drop(stopped);
-    ensemble.wait_for_agreement();
-}
-
-/// No election precedes a handover, so nothing else connects the observer to the election port of its new leader.
-#[test]
-fn a_stalled_successor_keeps_its_followers_and_observers() {
-    let mut ensemble = start(4, patient().observers(1));
-    let first = ensemble.wait_for_agreement();
-    ensemble.terminate(first);
-    ensemble.restart(first);
-    survives_a_stall(&ensemble, ensemble.wait_for_agreement(), "replica");
-}
-
-/// A follower reports its active sessions only in reply to a ping, so the leader hears of none while it is stalled.
-fn keeps_active_sessions(settings: Settings, role: &str) {
-    let ensemble = start(3, settings);
-    let leader = ensemble.wait_for_agreement();
-    let handshake = Handshake { timeout_ms: 4000, ..Handshake::default() };
-    let mut session = Session::handshake(ensemble.address((leader + 1) % 3), &handshake).expect("the follower serves");
-    let stopped = StoppedThread::of(&ensemble, leader, role);
-    for _ in 0..50 {
-        assert!(session.exists("/", false).is_ok());
-        thread::sleep(Duration::from_millis(100));
-    }
-    drop(stopped);
-    assert!(session.create("/mine", b"", 1).is_ok(), "{}", ensemble.logs());
-}
-
-#[test]
-fn a_stalled_leader_does_not_expire_active_sessions_when_it_resumes() {
-    keeps_active_sessions(patient(), "replica");
-}
-
-#[test]
-fn a_leader_whose_link_executor_is_stalled_does_not_expire_active_sessions() {
-    keeps_active_sessions(separate_link(), "link");
-}
-
-/// A leader without Ringkeeper learners ticks less often than this `suspectAfterMs`, which must not count as a stall.
-#[test]
-fn sessions_expire_with_a_short_suspicion_time() {
-    let settings = patient().property("ringkeeper.heartbeatMs", 10).property("ringkeeper.suspectAfterMs", 30);
-    let ensemble = start(1, settings.line("standaloneEnabled", false));
-    let leader = ensemble.wait_for_leader();
-    let handshake = Handshake { timeout_ms: 2000, ..Handshake::default() };
-    drop(Session::handshake(ensemble.address(leader), &handshake).expect("the leader serves"));
-    ensemble.wait_for("expiry", |ensemble| ensemble.member(leader).log().contains("session expired").then_some(()));
 }
 
 #[test]
@@ -205,25 +130,6 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
     assert!(session.set("/", b"", -1).is_ok(), "{}", ensemble.logs());
     assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
     assert!(!ensemble.member(0).log().contains("sending heartbeats"), "{}", ensemble.logs());
-}
-
-#[test]
-fn a_leader_that_stays_stalled_is_replaced() {
-    let sync_limit = Duration::from_secs(3);
-    let ensemble = start(3, patient().line("syncLimit", 6));
-    let leader = ensemble.wait_for_agreement();
-    let stopped = StoppedThread::of(&ensemble, leader, "replica");
-    let begun = Instant::now();
-    let next = ensemble.wait_for("new leader", |ensemble| {
-        (0..3).find(|index| *index != leader && ensemble.mode(*index) == Some(ensemble::Mode::Leader))
-    });
-    println!("replaced after {:?}; syncLimit is {sync_limit:?}", begun.elapsed());
-    assert!(ensemble.session(next).set("/", b"", -1).is_ok());
-    ensemble.wait_for("log line about the end of the heartbeats", |ensemble| {
-        ensemble.member(leader).log().contains("no longer sending heartbeats").then_some(())
-    });
-    drop(stopped);
-    ensemble.wait_for_agreement();
 }
 
 /// Each copy or checksum of such a value is one long turn.

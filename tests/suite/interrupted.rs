@@ -13,6 +13,7 @@ use std::time::Duration;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::disk::SmallDisk;
+use support::needs;
 use support::server::{Server, Settings, free_address};
 use tempfile::TempDir;
 
@@ -45,7 +46,7 @@ const VALUE_LEN: usize = 100_000;
 /// Runs the command with a fault injected into the nth `call`. Returns `None` if the command makes fewer calls.
 fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Finished> {
     let trace = tempfile::NamedTempFile::new().expect("a temporary file can be made");
-    let mut command = Command::new("strace");
+    let mut command = needs::program("strace");
     // Only the main thread writes to files. The runtime's helper thread writes to an eventfd, which cannot fail on a
     // full disk, and an injected error would kill it.
     let is_main_thread_only = call == "write" && fault.starts_with("error");

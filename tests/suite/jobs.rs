@@ -7,11 +7,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use support::client::Session;
 use support::command::run;
+use support::needs;
 use support::server::{Server, Settings};
+use support::wait;
 use tempfile::TempDir;
 
 use crate::start;
@@ -54,7 +56,7 @@ impl JobDir {
 
     /// Waits until the named process has started, and returns its id.
     pub fn pid(&self, name: &str) -> u32 {
-        wait_for(name, || fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?.trim().parse().ok())
+        wait::value(name, || fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?.trim().parse().ok())
     }
 
     fn create(&self, name: &str) {
@@ -67,7 +69,7 @@ pub struct Holder(Child);
 
 impl Holder {
     pub fn code(&mut self) -> Option<i32> {
-        wait_for("the holder's exit", || self.0.try_wait().expect("it is ours")).code()
+        wait::value("the holder's exit", || self.0.try_wait().expect("it is ours")).code()
     }
 }
 
@@ -76,17 +78,6 @@ impl Drop for Holder {
         // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-}
-
-fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + LIMIT;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "still waiting for {what}");
-        thread::sleep(Duration::from_millis(10));
     }
 }
 
@@ -153,7 +144,7 @@ fn the_lock_is_held_until_a_child_has_shut_down() {
     let (command, _) = (place.pid("command"), place.pid("child"));
     signal(holder.0.id(), "TERM");
     place.pid("shutdown");
-    wait_for("the command's end", || state(command).is_none().then_some(()));
+    wait::value("the command's end", || state(command).is_none().then_some(()));
     assert_eq!(place.spawn(&address, "lock /l --timeout 1", "true").code(), Some(124));
     place.create("stop");
     assert_eq!(holder.code(), Some(128 + 15));
@@ -206,7 +197,7 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     let mut holder = Holder(outer.spawn().expect("util-linux is installed"));
     let report = format!("not permitted to kill process {}", place.pid("user"));
     delete_children(&server, "/l");
-    wait_for(&report, || fs::read_to_string(place.file("errors")).ok()?.contains(&report).then_some(()));
+    wait::value(&report, || fs::read_to_string(place.file("errors")).ok()?.contains(&report).then_some(()));
     assert!(state(holder.0.id()).is_some());
     place.create("stop");
     assert_ne!(holder.code(), Some(0));
@@ -279,7 +270,7 @@ fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running()
     ringkeeper(&server, "queue push /q item");
     let mut taker = place.spawn(&server.connect_string(), "queue take /q", "sh work child & echo $$ > command.pid");
     let (command, _) = (place.pid("command"), place.pid("child"));
-    wait_for("the command's end", || state(command).is_none().then_some(()));
+    wait::value("the command's end", || state(command).is_none().then_some(()));
     signal(taker.0.id(), "TERM");
     assert_eq!(taker.code(), Some(128 + 15));
     assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
@@ -297,7 +288,7 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
         place.pid("first");
         signal(holder.0.id(), "HUP");
         let command = place.pid("reload");
-        wait_for("the command's end", || state(command).is_none().then_some(()));
+        wait::value("the command's end", || state(command).is_none().then_some(()));
         delete_children(&server, parent);
         place.pid("second");
     }
@@ -306,7 +297,7 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
 #[test]
 fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
     let (server, binary) = (start(Settings::new()), env!("CARGO_BIN_EXE_ringkeeper"));
-    let libraries = run(Command::new("ldd").arg(binary), LIMIT).stdout;
+    let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
     let loader = libraries.split_whitespace().find(|word| word.starts_with('/') && word.contains("/ld-"));
     for (before, words) in [(loader.expect("it is linked dynamically"), "lock /l"), ("unshare -pf", "group join /g")] {
         let mut command = Command::new("env");

@@ -15,11 +15,11 @@ use support::four_letter;
 use support::namespace::{Kind, Namespace};
 use support::peers;
 use support::server::free_address;
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::commands::binary;
 use crate::container::{Running, package_file};
-use crate::reaping::until;
 use crate::suggested_commands::install;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -157,7 +157,7 @@ impl Cluster {
 
     fn passes(&self, pod: usize, probe: &str) -> bool {
         let (admin, path) = (self.addresses[pod][3], text(&self.container()[probe]["httpGet"]["path"]));
-        TcpStream::connect(admin).is_ok() && crate::admin::get(admin, path).0 == 200
+        TcpStream::connect(admin).is_ok() && support::http::get(admin, path).0 == 200
     }
 
     fn wait_until_ready(&self) {

@@ -12,9 +12,9 @@ use std::time::Duration;
 use support::client::{Handshake, Received, Reply, Session};
 use support::four_letter::ask;
 use support::server::{Server, Settings};
+use support::wait::until;
 use support::wire::{code, opcode};
 
-use crate::reaping::until;
 use crate::start;
 
 /// Enough sessions for every serving core to have several.

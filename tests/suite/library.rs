@@ -16,10 +16,10 @@ use client::{
 use futures_lite::future::block_on;
 use support::client::Session;
 use support::server::{Server, Settings, free_address};
+use support::wait::until;
 use support::wire::code;
 
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::start;
 
 /// A timeout that only a hang reaches.

@@ -11,9 +11,9 @@ use std::time::Duration;
 use support::command::{Finished, run};
 use support::peers;
 use support::server::{Server, Settings};
+use support::wait::until;
 
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::start;
 
 /// How long any command here may take. Only a hang comes close to it.

@@ -9,18 +9,17 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use support::client::Session;
 use support::command::{run, without_host_env};
 use support::disk::SmallDisk;
 use support::four_letter::ask;
 use support::server::{Kind, free_address};
+use support::wait::until;
 use support::wire::code;
 use tempfile::TempDir;
 
-use crate::reaping::until;
 use crate::under_test;
 
 /// How long a server may take to exit. Only a server that blocks on its log output comes close to it.
@@ -82,14 +81,9 @@ impl LoggingServer {
     fn end(mut self) -> ExitStatus {
         let told = Command::new("kill").arg(self.child.id().to_string()).status();
         assert!(told.is_ok_and(|status| status.success()));
-        let deadline = Instant::now() + END_LIMIT;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("it is ours") {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "the server is blocked on its log output");
-            thread::sleep(Duration::from_millis(5));
-        }
+        support::wait::value("the server exits, and is not blocked on its log output", || {
+            self.child.try_wait().expect("it is ours")
+        })
     }
 }
 

@@ -4,8 +4,7 @@
 //! Each test starts its own servers (`support::server`). Tests wait for conditions, and no result depends on the length
 //! of a sleep.
 //!
-//! A missing dependency, such as a peer program or a compiler, fails the test that needs it. No test is skipped
-//! silently.
+//! A test that needs other programs or root declares that through `support::needs`. No test is skipped silently.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
@@ -97,11 +96,11 @@ mod sandboxed;
 mod sasl;
 mod saved;
 mod scrubbing;
-mod self_recovery;
 mod service;
 mod shared_config;
 mod shared_options;
 mod signals;
+mod slow_disk;
 mod slow_requests;
 mod snapshots;
 mod starts;

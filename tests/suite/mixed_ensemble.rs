@@ -19,7 +19,6 @@ use support::wire::{Reader, Writer, code, opcode};
 use tree::acl::Identity;
 use zab::message::{Hello, Packet};
 
-use crate::learner::quorum_address;
 use crate::modes::kill_all_but;
 use crate::under_test;
 
@@ -92,7 +91,7 @@ impl Observer {
         let srvr = four_letter::ask(ensemble.address(leader), "srvr").expect("a leader answers");
         let last = srvr.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).expect("a line of srvr");
         let last = Zxid::from_u64(u64::from_str_radix(last, 16).expect("a number"));
-        let stream = TcpStream::connect(quorum_address(ensemble, leader)).expect("a leader listens");
+        let stream = TcpStream::connect(ensemble.quorum_address(leader)).expect("a leader listens");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("the timeout is not zero");
         let decoder = Decoder::new(Limits::from_settings(1 << 20, None));
         let session = SessionId::new(0x0900_0000_0000_0000 + leader as i64);

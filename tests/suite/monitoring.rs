@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use support::ensemble::{Ensemble, LIMIT, Mode, Settings};
 use support::four_letter::{ask, ask_bytes};
 use support::server::{Kind, free_address};
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::four_letter::masked;
-use crate::reaping::until;
 use crate::{monitoring_agents, under_test};
 
 /// The interval between two checks of a condition. No result depends on it.

@@ -19,7 +19,7 @@ use support::ensemble::{Ensemble, Mode, Settings};
 use support::four_letter::ask;
 use support::server::{self, Server, free_address};
 
-use crate::{admin, under_test};
+use crate::under_test;
 
 /// The prefixes that `mntr` puts before a summary's name.
 const STATISTICS: [&str; 9] = ["avg_", "min_", "max_", "cnt_", "sum_", "p50_", "p95_", "p99_", "p999_"];
@@ -84,7 +84,7 @@ struct MonitoredServer {
 impl MonitoredServer {
     fn answer(&self, question: &str) -> String {
         if question.starts_with('/') {
-            let (status, body) = admin::get(self.admin, question);
+            let (status, body) = support::http::get(self.admin, question);
             assert_eq!(status, 200, "{question}: {body}");
             return body;
         }

@@ -4,9 +4,9 @@ use regex::Regex;
 use support::client::Session;
 use support::four_letter::ask;
 use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
-use crate::reaping::until;
 use crate::{start, under_test};
 
 /// Returns the sorted `mntr` lines of all namespaces but `zookeeper`, which ZooKeeper itself reads.

@@ -6,15 +6,16 @@
 //!
 //! systemd does not run as init here, so what the unit and the scripts ask it to do is checked but not executed.
 
-use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
+use std::{env, fs};
 
 use support::client::Session;
 use support::command::{Finished, run, without_host_env};
+use support::needs;
 use support::peers;
 use support::server::free_address;
 use tempfile::TempDir;
@@ -25,12 +26,21 @@ const ZOO_CFG: &str = "etc/ringkeeper/zoo.cfg";
 const DATA: &str = "var/lib/ringkeeper";
 const UNIT: &str = "usr/lib/systemd/system/ringkeeper.service";
 
-/// The directory with the packages and their unpacked contents. They are built on first use.
+/// The directory with the packages and their unpacked contents. The first test of a run that needs them builds them.
 static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let program = env!("CARGO_BIN_EXE_ringkeeper");
-    run(Command::new(here.join("tuning/package/build")).args(["--program", program]), LIMIT).expect_success("build");
-    here.join("target/package")
+    needs::programs(&["strip", "objdump"]);
+    // The build installs nfpm with Python.
+    peers::python();
+    let (here, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), env!("CARGO_BIN_EXE_ringkeeper"));
+    let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock")).expect("it is ours");
+    lock.lock().expect("the file system supports locks");
+    let (packages, run_id) = (here.join("target/package"), env::var("NEXTEST_RUN_ID").ok());
+    if run_id.is_none() || fs::read_to_string(packages.join("run-id")).ok() != run_id {
+        run(Command::new(here.join("tuning/package/build")).args(["--program", program]), LIMIT)
+            .expect_success("build");
+        fs::write(packages.join("run-id"), run_id.unwrap_or_default()).expect("it is ours");
+    }
+    packages
 });
 
 fn package(kind: &str) -> PathBuf {
@@ -44,6 +54,7 @@ struct Root(TempDir);
 
 impl Root {
     fn new() -> Root {
+        needs::root();
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         run(Command::new("cp").arg("-aT").arg(peers::clean_root()).arg(folder.path()), LIMIT).expect_success("cp");
         Root(folder)
@@ -197,6 +208,7 @@ fn the_service_is_not_enabled_while_another_server_has_the_port() {
 
 #[test]
 fn the_rpm_package_keeps_data_and_configuration() {
+    needs::programs(&["rpm"]);
     let root = Root::new();
     root.copy_package("rpm");
     root.run("rpm --root $ROOT --initdb");
@@ -216,15 +228,16 @@ fn the_unit_is_valid_and_has_a_low_exposure_score() {
     let here = folder.path().join("ringkeeper.service");
     let text = text.replace("/usr/bin/ringkeeper", env!("CARGO_BIN_EXE_ringkeeper"));
     fs::write(&here, text.replace("Documentation=man:ringkeeper(1)\n", "")).expect("the folder is ours");
-    let verified = run(Command::new("systemd-analyze").arg("verify").arg(&here), LIMIT).expect_success("verify");
+    let verified = run(needs::program("systemd-analyze").arg("verify").arg(&here), LIMIT).expect_success("verify");
     assert_eq!(verified.stderr, "");
     // The threshold is in tenths. systemd rates 50 as medium exposure.
     let security = ["security", "--offline=true", "--threshold=20"];
-    run(Command::new("systemd-analyze").args(security).arg(&here), LIMIT).expect_success("security");
+    run(needs::program("systemd-analyze").args(security).arg(&here), LIMIT).expect_success("security");
 }
 
 #[test]
 fn man_pages_are_well_formed() {
+    needs::programs(&["mandoc"]);
     let pages = PACKAGES.join("root/usr/share/man/man1");
     let lint = "for page in *.gz; do zcat $page | mandoc -T lint -W warning || echo \"in $page\"; done";
     let said = run(Command::new("sh").args(["-c", lint]).current_dir(pages), LIMIT).expect_success("mandoc");
@@ -249,11 +262,12 @@ fn shell_scripts_pass_shellcheck() {
         "tests/setup",
         "tests/run",
         "tests/quick",
+        "tests/skippable",
         "tests/large-host",
         "tests/large-host-guest",
         ".ci/run",
         "tests/clients/tls_matrix.sh",
     ]
     .map(|name| here.join(name));
-    run(Command::new("shellcheck").args(package).args(others), LIMIT).expect_success("shellcheck");
+    run(needs::program("shellcheck").args(package).args(others), LIMIT).expect_success("shellcheck");
 }

@@ -8,9 +8,9 @@ use support::client::{ConnectResponse, Connection, Handshake, Received, Reply, S
 use support::driver::Driver;
 use support::on_each_driver;
 use support::server::Settings;
+use support::wait::until;
 use support::wire::{self, Reader, Writer, code, frame, opcode};
 
-use crate::reaping::until;
 use crate::start;
 
 /// The default maximum frame length.

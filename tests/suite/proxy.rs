@@ -15,11 +15,11 @@ use support::driver::Driver;
 use support::ensemble::{self, Ensemble};
 use support::proxy::Proxy;
 use support::server::{Server, Settings};
+use support::wait::until;
 use support::wire::{Writer, code, frame, opcode};
 use support::{four_letter, on_each_driver};
 use tempfile::TempDir;
 
-use crate::reaping::until;
 use crate::{start, under_test};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");

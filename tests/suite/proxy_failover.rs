@@ -13,12 +13,12 @@ use std::time::Duration;
 use support::client::{FRAME_LIMIT, Handshake, Received, Session};
 use support::ensemble::Settings;
 use support::proxy::Proxy;
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
 use self::cluster::Cluster;
 use crate::commands::{binary, ringkeeper};
 use crate::kept_clients::libraries::{Libraries, Programs};
-use crate::reaping::until;
 use crate::under_test;
 
 /// The number of programs that `Libraries` runs, each with one session.

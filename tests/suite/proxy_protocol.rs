@@ -19,10 +19,10 @@ use support::client::{FRAME_LIMIT, Handshake};
 use support::driver::Driver;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 use support::wire::{Reader, Writer, code, frame, opcode};
 use support::{four_letter, on_each_driver};
 
-use crate::reaping::until;
 use crate::{start, tls, under_test};
 
 /// The sender that the harness trusts, and one that it does not.

@@ -1,25 +1,11 @@
 //! Container and TTL znodes are deleted when they are due, and not earlier.
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use support::client::Session;
 use support::server::Settings;
+use support::wait::until;
 use support::wire::{Writer, code, opcode};
 
 use crate::start;
-
-/// How long a condition may take to become true. Only a bug comes close to it.
-const LIMIT: Duration = Duration::from_secs(60);
-
-/// Waits for a condition.
-pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(10));
-    }
-}
 
 fn create_ttl(session: &mut Session, path: &str, ttl_ms: i64) {
     let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(5).long(ttl_ms).done();
@@ -73,31 +59,4 @@ fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
     until("the childless TTL znode is deleted", || is_gone(&mut session, "/parent"));
     until("the emptied container is deleted", || is_gone(&mut session, "/full"));
     assert!(session.exists("/never-used", false).is_ok());
-}
-
-#[test]
-fn set_data_renews_a_ttl() {
-    let settings = Settings::new().line("extendedTypesEnabled", true).property("znode.container.checkIntervalMs", 100);
-    let server = start(settings);
-    let mut session = Session::open(server.address());
-    create_ttl(&mut session, "/kept", 5_000);
-    create_ttl(&mut session, "/left", 5_000);
-    let mut renewals = 0;
-    until("the znode that is not renewed is deleted", || {
-        session.set("/kept", b"", -1).expect("renewed far more often than every 5 s");
-        renewals += 1;
-        is_gone(&mut session, "/left")
-    });
-    assert!(renewals > 1 && !is_gone(&mut session, "/kept"));
-}
-
-#[test]
-fn never_used_containers_are_deleted_if_configured() {
-    let settings = Settings::new()
-        .property("znode.container.checkIntervalMs", 100)
-        .property("znode.container.maxNeverUsedIntervalMs", 200);
-    let server = start(settings);
-    let mut session = Session::open(server.address());
-    create_container(&mut session, "/never-used");
-    until("the unused container is deleted", || is_gone(&mut session, "/never-used"));
 }

@@ -10,12 +10,11 @@ mod topics;
 use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use support::client::Session;
 use support::command::{Finished, run, without_host_env};
 use support::server::{Server, Settings};
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::jobs::LIMIT;
@@ -74,7 +73,7 @@ impl Scripts {
     }
 
     fn wait_for_text(&self, name: &str, text: &str) {
-        wait_until(&format!("{text:?} in {name}"), || self.read(name).contains(text));
+        until(&format!("{text:?} in {name}"), || self.read(name).contains(text));
     }
 
     /// Creates znodes, each with its own name as its data. The session is not kept, because nothing would ping for it.
@@ -97,7 +96,7 @@ impl Background {
     }
 
     fn code(&mut self) -> Option<i32> {
-        wait_until("the command's exit", || self.0.try_wait().expect("it is ours").is_some());
+        until("the command's exit", || self.0.try_wait().expect("it is ours").is_some());
         self.0.wait().expect("it is ours").code()
     }
 
@@ -111,14 +110,6 @@ impl Drop for Background {
         // Ignore errors: the process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-}
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !is_done() {
-        assert!(Instant::now() < deadline, "still waiting for {what}");
-        thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use support::command::{Finished, run};
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
-use support::wire::{Writer, frame, opcode};
+use support::wire::Writer;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -35,20 +35,6 @@ fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
     let (data, _) = ensemble.session(index).get("/zookeeper/config", false).expect("it is world-readable");
     let text = String::from_utf8(data.expect("it has data")).expect("it is text");
     text.lines().filter(|line| line.starts_with("server.")).map(str::to_owned).collect()
-}
-
-/// The leader used to accept both, and to compute the second list without the first change.
-#[test]
-fn of_two_changes_that_arrive_together_the_second_is_refused() {
-    const RECONFIG_IN_PROGRESS: i32 = -14;
-    let ensemble = Ensemble::start(&[(); 3].map(|()| crate::under_test()), dynamic());
-    let mut session = ensemble.session(ensemble.wait_for_leader());
-    let requests = [0, 1].map(|index| {
-        let body = change(Some(&ensemble.line(index)), None, None);
-        frame(&Writer::new().int(index as i32 + 1).int(opcode::RECONFIG).raw(&body).done())
-    });
-    session.connection().send(&requests.concat());
-    assert_eq!([(); 2].map(|()| session.receive_reply().expect("it answers").err), [0, RECONFIG_IN_PROGRESS]);
 }
 
 /// Runs `reconfig` directly against the leader. Members on one host share no client port, so the command could not find

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::{Ensemble, Settings};
+use support::needs;
 use support::server::Kind;
 use support::transcript::Transcript;
 use tempfile::TempDir;
@@ -222,7 +223,7 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
     fs::write(dir.path().join("typed"), answer).expect("the directory is ours");
     let typed = fs::File::open(dir.path().join("typed")).expect("it was just written");
     let line = format!("{BINARY} recover {}", zoo_cfg.display());
-    run_with_stdin(Command::new("script").args(["-qec", &line, "/dev/null"]), typed, LIMIT)
+    run_with_stdin(needs::program("script").args(["-qec", &line, "/dev/null"]), typed, LIMIT)
 }
 
 /// The members' kernels accept the connections, which was once treated like a refused connection.
@@ -247,7 +248,7 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     let before = epochs(&ensemble, 0);
     let screen = ensemble.member(0).directory().join("screen");
     let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
-    let mut script = Command::new("script");
+    let mut script = needs::program("script");
     script.args(["-qefc", &line]).arg(&screen);
     let (typed, mut keyboard) = io::pipe().unwrap();
     let command = thread::spawn(move || run_with_stdin(&mut script, typed, LIMIT));

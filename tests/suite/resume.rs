@@ -2,19 +2,16 @@
 //!
 //! Most tests keep the old connection open during the gap, and expect the replay to equal what that connection received.
 
-mod proxied;
-
 use std::net::SocketAddr;
 
 use support::client::{Reply, Session};
-use support::ensemble::{self, Ensemble};
-use support::four_letter::ask;
+use support::four_letter::metric;
+use support::proxied::{Proxied, RESUME_OP, RESUME_XID, Watches};
 use support::server::Settings;
 use support::wire::{Writer, code, opcode};
 
-use self::proxied::{Proxied, RESUME_OP, RESUME_XID, Watches};
 use crate::layouts::on_each_layout;
-use crate::{start, under_test};
+use crate::start;
 
 const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
@@ -50,12 +47,6 @@ fn assert_events(frames: &[Reply], expected: &[(i32, &str)]) {
     assert_eq!(events.iter().map(|event| (event.kind, event.path.as_str())).collect::<Vec<_>>(), expected);
 }
 
-fn metric(address: SocketAddr, name: &str) -> i64 {
-    let report = ask(address, "mntr").expect("a report");
-    let value = report.lines().find_map(|line| line.strip_prefix("zk_")?.strip_prefix(name)?.strip_prefix('\t'));
-    value.expect("the metric is reported").parse().expect("a number")
-}
-
 #[test]
 fn a_replay_has_the_events_that_set_watches_gets_wrong() {
     let server = start(Settings::new());
@@ -88,8 +79,8 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
         &live,
         &[&brief[..], &deleted, &[(CHANGED, "/two"), (CHANGED, "/one"), (CHANGED, "/tree/a")]].concat(),
     );
-    assert_eq!(metric(server.address(), "resume_count"), 1);
-    assert_eq!(metric(server.address(), "resume_replayed_events_count"), 10);
+    assert_eq!(metric(server.address(), "zk_resume_count"), 1);
+    assert_eq!(metric(server.address(), "zk_resume_replayed_events_count"), 10);
 
     // One-shot watches that fired are consumed, and all others are live.
     ["/one", "/again", "/quiet", "/kept", "/tree"].iter().for_each(|path| _ = other.set(path, b"", -1).unwrap());
@@ -143,7 +134,7 @@ fn recovered_replies_and_their_notifications_equal_the_live_ones_on_each_layout(
         xids.push(1_000_000);
         // The old connection stays open, so the new one goes to another frontend if there is one.
         assert_eq!(old.moved(server.address()).resume(after, watches, &xids), Ok(live));
-        assert_eq!(metric(server.address(), "resume_recovered_replies_count"), 10);
+        assert_eq!(metric(server.address(), "zk_resume_recovered_replies_count"), 10);
     });
 }
 
@@ -182,13 +173,13 @@ fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
 fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     let server = start(Settings::new().line("ringkeeper.resultBufferMb", 1));
     let mut other = writer(server.address(), &["/busy", "/quiet"]);
-    assert_eq!(metric(server.address(), "result_buffer_bytes"), 0, "nothing is kept before a proxy connects");
+    assert_eq!(metric(server.address(), "zk_result_buffer_bytes"), 0, "nothing is kept before a proxy connects");
     let old = Proxied::open(server.address());
     let after = old.zxid;
     assert_eq!(old.replays_after, after);
     // A create's path is kept twice: in its reply and in its change.
     (0..6).for_each(|_| _ = other.create(&format!("/busy/{}", "x".repeat(100_000)), b"", SEQUENTIAL).unwrap());
-    assert!((1..=1 << 20).contains(&metric(server.address(), "result_buffer_bytes")));
+    assert!((1..=1 << 20).contains(&metric(server.address(), "zk_result_buffer_bytes")));
 
     let (none, busy) = (Watches::default(), Watches { child: &["/busy"], ..Watches::default() });
     for (watches, xids) in [(busy, &[][..]), (none, &[1])] {
@@ -196,7 +187,7 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
         assert_eq!(new.resume(after, watches, xids), Err(code::RUNTIME_INCONSISTENCY));
         assert!(new.connection.closes());
     }
-    assert_eq!(metric(server.address(), "resume_gap_count"), 2);
+    assert_eq!(metric(server.address(), "zk_resume_gap_count"), 2);
     let quiet = Watches { data: &["/quiet"], exist: &["/quiet/missing"], recursive: &["/quiet"], ..none };
     for watches in [none, quiet] {
         assert_eq!(old.moved(server.address()).resume(after, watches, &[]), Ok(Vec::new()));
@@ -229,7 +220,7 @@ fn watches_in_several_requests_fire_in_zxid_order_after_the_last() {
     let (frames, reply) = new.until(RESUME_XID);
     assert_events(&frames, &[(CREATED, "/8999"), (CREATED, "/3000"), (CREATED, "/0")]);
     assert_eq!((reply.err, reply.zxid), (code::OK, other.last_zxid));
-    assert_eq!(metric(server.address(), "watch_count"), 8_997);
+    assert_eq!(metric(server.address(), "zk_watch_count"), 8_997);
 }
 
 #[test]
@@ -255,33 +246,4 @@ fn a_resume_that_is_out_of_place_ends_the_connection() {
     interrupted.until(RESUME_XID);
     interrupted.send(opcode::PING, &[]);
     assert!(interrupted.connection.closes());
-}
-
-#[test]
-fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_moves() {
-    let settings = ensemble::Settings::new().line("syncLimit", 120).property("ringkeeper.suspectAfterMs", 60_000);
-    let ensemble = Ensemble::start(&vec![under_test(); 3], settings);
-    ensemble.wait_for_agreement();
-    // Like the proxy's health checks, these connections start the rings.
-    let _checks: Vec<Proxied> = ensemble.addresses().into_iter().map(Proxied::open).collect();
-    let mut session = Proxied::open(ensemble.address(0));
-    session.call(opcode::CREATE, &create("/count", 0));
-    let watches = Watches { persistent: &["/count"], ..Watches::default() };
-    let (mut after, mut recovered) = (session.watch(watches), 0);
-    // Every ordered pair of members, including each member with itself.
-    for member in [0, 1, 1, 2, 2, 0, 2, 1, 0] {
-        let xids: Vec<i32> = (0..200).map(|_| session.send(opcode::SET_DATA, &set("/count", -1))).collect();
-        session.until(xids[0]);
-        let mut new = session.moved(ensemble.address(member));
-        let frames = new.resume(after, watches, &xids).unwrap();
-        let prefix = xids.iter().flat_map(|xid| [-1, *xid]).take(frames.len().max(2));
-        assert!(frames.iter().map(|frame| frame.xid).eq(prefix), "{frames:?}");
-        assert!(frames.iter().all(|frame| frame.err == code::OK), "{frames:?}");
-        recovered += frames.len() / 2;
-        let late;
-        (late, after) = new.sync();
-        assert_eq!(late, [], "a write of the old connection was applied after the resume");
-        session = new;
-    }
-    assert_eq!(ensemble.session(0).get("/count", false).unwrap().1.version as usize, recovered);
 }

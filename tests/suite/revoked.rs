@@ -11,6 +11,7 @@ use std::time::Duration;
 use support::certificates::{Authority, LOOPBACK};
 use support::command;
 use support::ensemble::{self, Ensemble};
+use support::needs;
 use support::server::{Kind, Server, free_address};
 
 use crate::tls::{authority, member_lines, openssl_is_served, settings};
@@ -44,7 +45,7 @@ struct Responder(Child);
 
 impl Responder {
     fn start(authority: &Authority, address: SocketAddr) -> Self {
-        let mut command = Command::new("openssl");
+        let mut command = needs::program("openssl");
         command.args([
             "ocsp",
             "-index",

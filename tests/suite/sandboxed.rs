@@ -16,9 +16,9 @@ use support::driver::{Driver, SETTING};
 use support::ensemble::{self, Ensemble};
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
 
 use crate::commands::{binary, damage_log};
-use crate::reaping::until;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -1,35 +1,33 @@
 //! The scrubber: it finds damage in the files of a running server, and afterwards a restart has all data.
 //!
-//! ZooKeeper is not tested, because it has no scrubber.
+//! These cases need a real file system. `tests/sim/scenario` has the others. ZooKeeper has no scrubber.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::thread;
+use std::process::Stdio;
 use std::time::Duration;
 
 use support::client::Session;
 use support::command::run;
 use support::disk::FileSystem;
-use support::ensemble::{self, Ensemble};
+use support::four_letter::metric;
+use support::needs;
 use support::server::{Server, Settings, free_address};
+use support::wait::until;
 
 use crate::backup::{backup, cli_on_backup};
-use crate::disk_space::metric;
-use crate::reaping::until;
 use crate::saved::long_session;
-use crate::{start, under_test};
+use crate::start;
 
 /// How long a command may take.
 const LIMIT: Duration = Duration::from_secs(60);
 /// These fill one segment and half of the next.
 const NODES: usize = 50;
 static VALUE: [u8; 60_000] = [7; 60_000];
-/// A znode in the closed segment, and one in the open segment.
+/// A znode in the closed segment.
 const IN_CLOSED: &str = "/node05";
-const IN_OPEN: &str = "/node45";
 const PURGE: &str = "autopurge.purgeInterval";
 const FOUND: &str = "the scrubber found that";
 const HEALED: &str = "the damage is healed";
@@ -101,8 +99,8 @@ fn wait_until_healed(server: &Server, times: usize) {
 
 /// Waits for a pass that begins after this call.
 fn wait_for_a_pass(server: &Server) {
-    let before = metric(server, "zk_scrub_passes_count");
-    until("a whole pass is made", || metric(server, "zk_scrub_passes_count") >= before + 2);
+    let before = metric(server.address(), "zk_scrub_passes_count");
+    until("a whole pass is made", || metric(server.address(), "zk_scrub_passes_count") >= before + 2);
 }
 
 /// Checks that `count` files were reported, each once, and that the last report names `path`.
@@ -110,72 +108,13 @@ fn assert_reported(server: &Server, count: usize, path: &Path) {
     wait_for_a_pass(server);
     let log = server.log();
     let reports: Vec<&str> = log.lines().filter(|line| line.contains(FOUND)).collect();
-    assert_eq!((reports.len(), metric(server, "zk_scrub_damaged_files_count")), (count, count as i64), "{log}");
+    assert_eq!(
+        (reports.len(), metric(server.address(), "zk_scrub_damaged_files_count")),
+        (count, count as i64),
+        "{log}"
+    );
     let name = path.file_name().expect("it is a file").to_string_lossy();
     assert!(reports[count - 1].contains(&format!("{name} is damaged at byte ")), "{log}");
-}
-
-#[test]
-fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
-    let damages: [fn(&Path, u64); 4] = [
-        overwrite,
-        |path, _| overwrite(path, 20),
-        |path, _| fs::remove_file(path).expect("the file is ours"),
-        |path, _| fs::write(path, b"").expect("the file is ours"),
-    ];
-    for znode in [IN_CLOSED, IN_OPEN] {
-        for damage in damages {
-            let (mut server, mut session) = start_filled(eager(Settings::new()));
-            let (segment, offset) = logged(&server, znode);
-            damage(&segment, offset);
-            wait_until_healed(&server, 1);
-            assert_reported(&server, 1, &segment);
-            session.create("/later", b"", 0).expect("it serves");
-            assert_survives_kill(&mut server);
-            assert!(long_session(server.address()).exists("/later", false).is_ok());
-        }
-    }
-}
-
-#[test]
-fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one() {
-    // With the log damaged, every restart depends on the snapshot. The session is closed, so that it cannot expire.
-    let (mut server, session) = start_filled(eager(Settings::new()));
-    session.close();
-    let (segment, offset) = logged(&server, IN_CLOSED);
-    overwrite(&segment, offset);
-    wait_until_healed(&server, 1);
-    let snapshots = files(&server, "snapshot.");
-    overwrite(&snapshots[0], 300_000);
-    wait_until_healed(&server, 2);
-    assert_reported(&server, 2, &snapshots[0]);
-    assert!(server.log().contains("is damaged at byte 266240: a chunk's checksum is wrong"), "{}", server.log());
-    assert_eq!(files(&server, "snapshot."), snapshots);
-
-    long_session(server.address()).close();
-    overwrite(&snapshots[0], 0);
-    wait_until_healed(&server, 3);
-    assert_reported(&server, 3, &snapshots[0]);
-    assert!(!snapshots[0].exists() && files(&server, "damaged-snapshot").len() == 1);
-    assert_survives_kill(&mut server);
-}
-
-/// The purge at startup kept the newest three snapshots, and removed the one that the server had just started from.
-#[test]
-fn a_purge_never_leaves_only_damaged_snapshots() {
-    let settings = eager(Settings::new()).line("ringkeeper.scrub.pauseMs", 0);
-    let (mut server, mut session) = start_filled(settings.line("snapCount", 2));
-    until("there are four snapshots", || {
-        session.set("/node00", &VALUE, -1).expect("it serves");
-        files(&server, "snapshot.").len() >= 4
-    });
-    assert_eq!(metric(&server, "zk_scrub_bytes_count"), 0, "the scrubber is disabled");
-    server.kill();
-    files(&server, "snapshot.").iter().rev().take(3).for_each(|path| overwrite(path, 5000));
-    server.change_settings(|settings| settings.without("snapCount").without(PURGE));
-    server.restart();
-    server.wait_for_log("nothing is purged until the next snapshot");
-    assert_survives_kill(&mut server);
 }
 
 /// The scrubber is slower than the writes, so files are purged, shortened and reused while it reads them.
@@ -187,11 +126,11 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
     session.create("/a", b"", 0).expect("it serves");
     until("passes and purges have overlapped", || {
         (0..10).for_each(|_| _ = session.set("/a", &VALUE, -1).expect("it serves"));
-        metric(&server, "zk_scrub_bytes_count") > 6 << 20 && server.log().matches("log purged").count() >= 5
+        metric(server.address(), "zk_scrub_bytes_count") > 6 << 20 && server.log().matches("log purged").count() >= 5
     });
     wait_for_a_pass(&server);
-    assert_eq!(metric(&server, "zk_scrub_damaged_files_count"), 0, "{}", server.log());
-    assert!(metric(&server, "zk_scrub_last_pass_time_seconds") > 1_700_000_000);
+    assert_eq!(metric(server.address(), "zk_scrub_damaged_files_count"), 0, "{}", server.log());
+    assert!(metric(server.address(), "zk_scrub_last_pass_time_seconds") > 1_700_000_000);
     assert!(!server.log().contains("incomplete"), "{}", server.log());
 }
 
@@ -199,7 +138,7 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
 fn a_read_error_is_damage_and_the_file_is_not_reused() {
     let (mut server, _session) = start_filled(eager(Settings::new()).without(PURGE));
     let segment = fs::canonicalize(logged(&server, IN_CLOSED).0).expect("it exists");
-    let mut strace = Command::new("strace");
+    let mut strace = needs::program("strace");
     strace.args(["-f", "-o", "/dev/null", "-e", "trace=pread64", "-e", "inject=pread64:error=EIO", "-P"]);
     strace.arg(&segment).args(["-p", &server.process_id().expect("it runs").to_string()]);
     let mut strace = strace.stderr(Stdio::piped()).spawn().expect("tests/setup installs strace");
@@ -249,7 +188,7 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     }
     // Snapshots are written with O_DIRECT, so only the scrubber could have cached this one.
     let snapshot = files(&server, "snapshot.").remove(0);
-    let cached = run(Command::new("fincore").args(["--noheadings", "--output", "PAGES"]).arg(snapshot), LIMIT);
+    let cached = run(needs::program("fincore").args(["--noheadings", "--output", "PAGES"]).arg(snapshot), LIMIT);
     assert_eq!(cached.expect_success("fincore").stdout.trim(), "0");
 }
 
@@ -277,62 +216,4 @@ fn a_backup_reports_the_gap_that_a_damaged_segment_leaves() {
     let second = backup(admin, &backups).expect_success("a backup");
     assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
     assert_eq!(cli_on_backup(&backups, &format!("get {IN_CLOSED}")).stdout.len(), VALUE.len() + 1);
-}
-
-fn start_ensemble() -> (Ensemble, [usize; 3]) {
-    let settings = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 500_000).line("syncLimit", 1000);
-    let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings.each(eager));
-    let leader = ensemble.wait_for_leader();
-    (ensemble, [leader, (leader + 1) % 3, (leader + 2) % 3])
-}
-
-#[test]
-fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
-    let (mut ensemble, [leader, damaged, lagging]) = start_ensemble();
-    let mut session = long_session(ensemble.address(leader));
-    ensemble.wait_for_agreement();
-    ensemble.kill(lagging);
-    fill(&mut session);
-    ensemble.kill(leader);
-    ensemble.wait_for("the loss of the leader", |ensemble| ensemble.mode(damaged).is_none().then_some(()));
-    let (segment, offset) = logged(ensemble.member(damaged), IN_CLOSED);
-    overwrite(&segment, offset);
-    wait_until_healed(ensemble.member(damaged), 1);
-    ensemble.kill(damaged);
-
-    let before = ensemble.member(lagging).log().len();
-    [damaged, lagging].into_iter().for_each(|index| ensemble.spawn(index));
-    [damaged, lagging].into_iter().for_each(|index| ensemble.wait_until_serving(index));
-    let follower = ensemble.member(lagging);
-    assert_has_all_nodes(follower);
-    until("the transfer is logged", || follower.log()[before..].contains("received the leader's snapshot"));
-    wait_for_a_pass(follower);
-    assert_eq!(metric(follower, "zk_scrub_damaged_files_count"), 0, "its generation was replaced, not damaged");
-}
-
-/// A snapshot without the uncommitted transaction would make recovery start in the damaged segment.
-#[test]
-fn healing_waits_until_the_damaged_segment_is_committed() {
-    let (mut ensemble, [leader, first, second]) = start_ensemble();
-    let mut session = long_session(ensemble.address(leader));
-    fill(&mut session);
-    [first, second].into_iter().for_each(|index| ensemble.stop(index));
-    let writer = thread::spawn(move || session.create("/uncommitted", b"", 0));
-    let member = ensemble.member(leader);
-    until("the transaction is logged", || find(member, "/uncommitted").is_some());
-    let (segment, offset) = logged(member, IN_OPEN);
-    overwrite(&segment, offset);
-    member.wait_for_log(FOUND);
-    assert_reported(member, 1, &segment);
-    assert!(!member.log().contains(HEALED), "{}", member.log());
-    [first, second].into_iter().for_each(|index| ensemble.cont(index));
-    writer.join().expect("it gets a reply").expect("there is a quorum");
-    wait_until_healed(ensemble.member(leader), 1);
-
-    (0..3).for_each(|index| ensemble.kill(index));
-    // A member that found damage at its start could not form a quorum with only one other.
-    ensemble.spawn(leader);
-    ensemble.spawn(first);
-    ensemble.wait_until_serving(leader);
-    assert_has_all_nodes(ensemble.member(leader));
 }

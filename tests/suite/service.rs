@@ -14,11 +14,11 @@ use support::four_letter;
 use support::namespace::{self, Namespace};
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
+use support::wait::until;
 use tempfile::TempDir;
 
 use crate::commands::{binary, damage_log, ringkeeper};
 use crate::container::Running;
-use crate::reaping::until;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -175,7 +175,7 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
         for word in ["mntr", "envi", "srvr"] {
             assert_ne!(four_letter::ask(address, word).unwrap(), "");
         }
-        assert_eq!(crate::admin::get(admin, "/metrics").0, 200);
+        assert_eq!(support::http::get(admin, "/metrics").0, 200);
         let bench = format!("bench --server {address} --mix=set --rate=50 --time=1 --warm-up=0 --nodes=10");
         for words in ["check-config CFG", "doctor --output - CFG", &bench] {
             run(&mut command(words, &zoo_cfg), LIMIT).expect_success(words);

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use support::client::Session;
 use support::command::{Finished, run, run_with_stdin, without_host_env};
+use support::needs;
 use support::server::{Server, Settings};
 use support::wire::opcode::{GET_DATA, MULTI};
 use support::wire::{Reader, frame};
@@ -217,7 +218,7 @@ fn escape_sequences_do_not_reach_a_terminal() {
     for words in ["get /c", "get /c a", "get /c --json", "render /c t"] {
         let line = format!("{PROGRAM} config {words} --server {}", place.server.connect_string());
         let shown =
-            run(Command::new("script").args(["-qec", &line, "/dev/null"]).current_dir(&place.folder), LIMIT).stdout;
+            run(needs::program("script").args(["-qec", &line, "/dev/null"]).current_dir(&place.folder), LIMIT).stdout;
         assert!(shown.contains("[2J") && !shown.contains("\x1b[2J") && !shown.contains('\u{9b}'), "{words}: {shown:?}");
     }
 }

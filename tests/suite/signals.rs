@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use support::client::Session;
 use support::four_letter::ask;
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 use support::wire::{Writer, opcode};
 use tempfile::TempDir;
 
-use crate::reaping::until;
 use crate::suggested_commands::install_script;
 
 fn start() -> Server {

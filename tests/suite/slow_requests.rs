@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use support::client::Session;
 use support::server::Settings;
+use support::wait::until;
 use support::wire::{Writer, opcode};
 
-use crate::reaping::until;
 use crate::start;
 
 /// Longer than the slow request threshold below. Only the number of attempts depends on it.

@@ -9,8 +9,8 @@ use std::path::Path;
 
 use support::client::Session;
 use support::server::{Server, Settings};
+use support::wait::until;
 
-use crate::reaping::until;
 use crate::start;
 
 /// The number of znodes, and the length of each value.

@@ -7,16 +7,16 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use support::command::run;
 use support::ensemble::{self, Ensemble};
+use support::needs;
 use support::server::{Kind, Server, Settings};
+use support::wait::until;
 
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ fn a_client_with_the_wrong_protocol_is_logged_once() {
 /// Returns a command's output on a pseudo-terminal.
 fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
     let program = PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper"));
-    let mut script = Command::new("script");
+    let mut script = needs::program("script");
     script.args(["--quiet", "--command", &format!("{} {words}", program.display()), "/dev/null"]);
     run(script.env("TERM", "xterm").envs(variables.iter().copied()), LIMIT).stdout
 }

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use support::command::{Finished, run, without_host_env};
+use support::needs;
 use support::server::free_address;
 use tempfile::TempDir;
 
@@ -164,7 +165,7 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
     assert!(text.contains(&format!("RequiresMountsFor=\"{escaped}/data\"")), "{text}");
     let started = escaped.replace('$', "$$");
     assert!(text.contains(&format!(" \"{started}/ring keeper\" server -Da=$$b \"{started}/zoo.cfg\"\n")), "{text}");
-    let mut verify = Command::new("systemd-analyze");
+    let mut verify = needs::program("systemd-analyze");
     // Not every host that runs tests has systemd.
     if let Ok(told) = without_host_env(verify.args(["verify", "--man=no"]).arg(&unit)).output() {
         let told = String::from_utf8_lossy(&told.stderr).into_owned();

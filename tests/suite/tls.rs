@@ -14,12 +14,13 @@ use std::time::{Duration, Instant};
 
 use support::certificates::{Authority, LOOPBACK};
 use support::ensemble::{self, Ensemble};
+use support::needs;
 use support::scenario::{self, Run};
 use support::server::{Kind, Server, Settings, free_address};
 use support::{command, four_letter, peers};
 
 use crate::commands::ringkeeper;
-use crate::{admin, under_test};
+use crate::under_test;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -80,7 +81,7 @@ fn openssl_request(
     more: &[&str],
     question: &str,
 ) -> String {
-    let mut client = Command::new("openssl");
+    let mut client = needs::program("openssl");
     client.args(["s_client", "-quiet", "-verify_return_error", "-CAfile", "ca.pem", "-connect", &secure.to_string()]);
     client.args(more).current_dir(authority.path(""));
     if let Some(name) = name {
@@ -277,7 +278,7 @@ fn new_certificates_need_no_restart() {
     symlink(&folders[0], &link).expect("the name is free");
     let server = Server::start(&under_test(), settings.line("ssl.keyStore.location", link.join("store.p12").display()));
     let shown = || {
-        let mut client = Command::new("openssl");
+        let mut client = needs::program("openssl");
         client.args(["s_client", "-connect", &secure.to_string(), "-cert", "alice.crt", "-key", "alice.key"]);
         command::run(client.current_dir(authority.path("")), LIMIT).stdout
     };
@@ -531,7 +532,7 @@ fn expiry_metrics_follow_the_stores() {
     };
     let of = |store: &str, subject: &str| {
         let labels = format!("port=\"clients\",store=\"{store}\",subject=\"{subject}\",serial=");
-        days(&admin::get(operators, "/metrics").1, &format!("ringkeeper_certificate_expiry_seconds{{{labels}"))
+        days(&support::http::get(operators, "/metrics").1, &format!("ringkeeper_certificate_expiry_seconds{{{labels}"))
     };
     assert_eq!([of("key", "CN=localhost"), of("trust", "CN=Test")], [Some(30.0); 2]);
 

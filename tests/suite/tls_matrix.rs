@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use support::certificates::PASSWORD;
+use support::needs;
 use support::server::{Kind, Server, Settings, free_address};
 use support::{command, peers};
 use tempfile::TempDir;
@@ -104,7 +105,7 @@ impl<'d> Subject<'d> {
     }
 
     fn serves(&self, client: &str, version: &str) -> bool {
-        let mut openssl = Command::new("openssl");
+        let mut openssl = needs::program("openssl");
         // Loading the authorities of the system would take longer than the handshake.
         openssl.env("SSL_CERT_FILE", "/dev/null");
         // Level 0 leaves the decision about weak keys to the server.

@@ -1,6 +1,4 @@
-//! Members that restart with empty data directories, and members with a different history.
-
-use std::fs;
+//! A member whose data differs from that of a new ensemble. `tests/sim/scenario` has more cases with empty members.
 
 use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
@@ -32,36 +30,6 @@ fn has_kept(ensemble: &Ensemble, index: usize) -> bool {
     session.get("/kept", false).is_ok()
 }
 
-fn wait_for_line(ensemble: &Ensemble, index: usize, line: &str) {
-    ensemble.wait_for(line, |ensemble| ensemble.member(index).log().contains(line).then_some(()));
-}
-
-fn create_initialize_file(ensemble: &Ensemble, index: usize) {
-    let data_dir = ensemble.member(index).data_dir();
-    fs::create_dir_all(&data_dir).expect("the member's directory is ours");
-    fs::write(data_dir.join("initialize"), "").expect("the member's directory is ours");
-}
-
-/// Two of three members used to restart with empty disks and elect a leader, and the third discarded its data to join
-/// them.
-#[test]
-fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
-    let mut ensemble = with_two_wiped(Settings::new());
-    ensemble.spawn(0);
-    wait_for_line(&ensemble, 0, "looking for a leader");
-    [1, 2].iter().for_each(|index| ensemble.spawn(*index));
-    for index in [1, 2] {
-        wait_for_line(&ensemble, index, "run `ringkeeper recover`");
-    }
-    assert_eq!(ensemble.leader(), None);
-    ensemble.kill(2);
-    create_initialize_file(&ensemble, 2);
-    ensemble.spawn(2);
-    ensemble.wait_until_all_serve();
-    assert!((0..3).all(|index| has_kept(&ensemble, index)));
-    assert!(!ensemble.member(2).data_dir().join("initialize").exists(), "the initialize file must be used only once");
-}
-
 #[test]
 fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let mut ensemble = with_two_wiped(Settings::new());
@@ -86,19 +54,4 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     [1, 2].iter().for_each(|index| ensemble.spawn(*index));
     ensemble.wait_until_all_serve();
     assert!((0..3).all(|index| has_kept(&ensemble, index)));
-}
-
-#[test]
-fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
-    let settings = Settings::new().property("zookeeper.db.autocreate", false);
-    let mut ensemble = Ensemble::prepare(&[ours(), ours(), ours()], settings);
-    (0..3).for_each(|index| ensemble.spawn(index));
-    (0..3).for_each(|index| wait_for_line(&ensemble, index, "db.autocreate=false"));
-    assert_eq!(ensemble.leader(), None);
-    for index in [0, 1] {
-        ensemble.kill(index);
-        create_initialize_file(&ensemble, index);
-        ensemble.spawn(index);
-    }
-    ensemble.wait_until_all_serve();
 }

@@ -104,7 +104,11 @@ fn has_lost_segments(disk: &impl Disk, misfit: &DirMismatch, paths: &DataPaths) 
 }
 
 /// Examines the directories, and fails if they do not belong together.
-async fn check_directories(disk: &OsDisk, config: &Config, paths: &DataPaths) -> Result<dir_check::DirCheck, RunError> {
+async fn check_directories<D: Disk>(
+    disk: &D,
+    config: &Config,
+    paths: &DataPaths,
+) -> Result<dir_check::DirCheck<D>, RunError> {
     let finding = dir_check::check(disk, config, paths).await?;
     match &finding.misfit {
         None => Ok(finding),

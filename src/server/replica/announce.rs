@@ -21,7 +21,7 @@ use crate::metrics::{Counter, Latency, Summary};
 use crate::monitor;
 use crate::process::memory;
 use crate::task::clock::Now;
-use crate::task::work::{self, SLICE_UNITS};
+use crate::task::work;
 
 /// The most transactions in one message to the frontends. It is also the limit for a turn, unless the backlog is large.
 const ANNOUNCE_TURN_MAX: usize = 128;
@@ -101,7 +101,7 @@ impl Replica {
         let (mut count, mut units) = (0_usize, 0);
         // Consecutive transactions with the same timing, which are recorded together.
         let mut run: Option<(CommitTiming, u64)> = None;
-        while count < count_max && units < SLICE_UNITS && self.has_committed() {
+        while count < count_max && !work::fills_slice(units) && self.has_committed() {
             units += self.outstanding[0].work_units();
             let timing = self.announce_first(now);
             if let Some((timing, len)) = run.take_if(|(previous, _)| *previous != timing) {

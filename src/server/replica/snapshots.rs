@@ -21,6 +21,7 @@ use tree::tree::Tree;
 use super::log_port::LogPort;
 use crate::mailbox::messages::ToLog;
 use crate::task::notify::Notify;
+use crate::task::work;
 
 /// The number of nodes encoded before yielding to other tasks. This takes about 50 us.
 const SLICE_NODES: usize = 128;
@@ -200,7 +201,7 @@ impl SnapshotBody<'_> {
             self.encoder.clear();
         }
         let encoder = &mut self.encoder;
-        self.is_done = self.tree.snapshot_step(SLICE_NODES, |item| encode(item, encoder)).done;
+        self.is_done = self.tree.snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, encoder)).done;
         if self.is_done {
             self.encoder.end();
         }
@@ -243,7 +244,7 @@ async fn write_body<D: Disk>(
             writer.abandon().await;
             return Ok(false);
         }
-        let progress = tree.borrow_mut().snapshot_step(SLICE_NODES, |item| encode(item, &mut encoder));
+        let progress = tree.borrow_mut().snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, &mut encoder));
         if progress.is_corrupt {
             writer.abandon().await;
             return Err(WriteError::CorruptTree);

@@ -17,6 +17,24 @@ const BYTES_PER_UNIT: usize = 1024;
 
 thread_local! {
     static DONE: Cell<u64> = const { Cell::new(0) };
+    static HALVINGS: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Halves the size of this thread's slices `count` times.
+pub(crate) fn set_slice_halvings(count: u32) {
+    HALVINGS.set(count);
+}
+
+/// Returns the number of items in a slice that normally has `items`. Only the simulator has smaller slices.
+#[inline]
+pub(crate) fn slice_len(items: usize) -> usize {
+    (items >> HALVINGS.get()).max(1)
+}
+
+/// Returns whether `units` of work fill a slice.
+#[inline]
+pub(crate) fn fills_slice(units: u64) -> bool {
+    units >= slice_len(SLICE_UNITS as usize) as u64
 }
 
 /// Records `units` of work.
@@ -53,6 +71,6 @@ impl Slice {
     /// Whether the remaining work must wait for a later turn.
     #[inline]
     pub fn is_used_up(self) -> bool {
-        self.units() >= SLICE_UNITS
+        fills_slice(self.units())
     }
 }

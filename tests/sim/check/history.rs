@@ -125,6 +125,12 @@ impl History {
         self.last.remove(&member);
     }
 
+    /// Removes the transactions after `kept`.
+    pub fn truncate(&mut self, kept: Zxid) {
+        self.txns.retain(|zxid, _| *zxid <= kept);
+        self.writes = self.txns().filter_map(|txn| txn.write.map(|it| (it.session, (it.xid, txn.zxid)))).collect();
+    }
+
     /// Returns all transactions in order.
     pub fn txns(&self) -> impl Iterator<Item = &Txn> {
         self.txns.values()

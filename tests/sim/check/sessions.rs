@@ -104,7 +104,7 @@ impl Sessions {
                 log.events.push(Event::Reply { zxid });
             }
             (_, Answer::Refused) => log.events.push(Event::Reply { zxid }),
-            (Call::Read { path, watches }, Answer::Value(_) | Answer::ModifiedAt(_)) => {
+            (Call::Read { path, watches }, Answer::Value(_) | Answer::ModifiedAt(_) | Answer::Children(_)) => {
                 let watches = watches && answer != Answer::Value(None);
                 log.events.push(Event::Read { path, zxid, answer, watches });
             }
@@ -127,6 +127,14 @@ impl Sessions {
         let log = self.sessions.entry(session).or_default();
         log.outstanding.clear();
         log.events.push(Event::Disconnected);
+    }
+
+    /// Forgets what the sessions have observed. Returns those that have seen a zxid after `kept`, each with its last.
+    pub fn rewind(&mut self, kept: Zxid) -> Vec<(Session, Zxid)> {
+        self.acknowledged.clear();
+        (self.newest_acknowledged, self.newest_seen) = (self.newest_acknowledged.min(kept), self.newest_seen.min(kept));
+        self.sessions.values_mut().for_each(|log| log.events.clear());
+        self.sessions.iter().map(|(session, log)| (*session, log.last_zxid)).filter(|(_, seen)| *seen > kept).collect()
     }
 
     /// Returns every acknowledged write with its zxid.
@@ -176,6 +184,7 @@ fn finish(session: Session, log: &SessionLog, state: &State) -> Result<(), Strin
         let (value, since) = (state.value(path, zxid), state.since(path, zxid));
         let is_right = match answer {
             Answer::ModifiedAt(read) => since == read,
+            Answer::Children(digest) => digest == state.children_digest(zxid),
             Answer::Value(None) => value.flatten().is_none(),
             answer => value.map(Answer::Value) == Some(answer),
         };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use support::random::Random;
 use tree::watch_fire::EventKind;
 
 use super::history::History;
@@ -24,6 +25,8 @@ pub struct State {
 struct Node {
     write: Option<WriteId>,
     owner: Option<Session>,
+    /// Whether it is a container or a TTL znode.
+    is_transient: bool,
     stat: NodeStat,
 }
 
@@ -51,11 +54,16 @@ pub struct Trigger {
     pub path: Path,
 }
 
+/// Returns a digest of paths that does not depend on their order.
+pub fn digest_of(paths: impl Iterator<Item = Path>) -> u64 {
+    paths.map(|path| Random::new(path.into()).bits()).fold(0, u64::wrapping_add)
+}
+
 impl State {
     /// Builds the model from a complete history.
     ///
     /// # Errors
-    /// If an ephemeral znode is written for a session that is not open.
+    /// If an ephemeral znode is written for a session that is not open, or an ordinary znode is reaped.
     pub fn of(history: &History) -> Result<Self, String> {
         let mut state = Self::default();
         for txn in history.txns() {
@@ -67,7 +75,11 @@ impl State {
                     state.delete(zxid, path);
                     state.set(txn, path, None)?;
                 }
-                Change::Delete { path } => state.delete(zxid, path),
+                Change::CreateTransient { path } => state.set(txn, path, None)?,
+                Change::Reap { path } if state.node(path, zxid).is_none_or(|node| !node.is_transient) => {
+                    return Err(format!("reaping: {zxid:#x} deletes znode {path}, which is no container or TTL znode"));
+                }
+                Change::Delete { path } | Change::Reap { path } => state.delete(zxid, path),
                 Change::SessionBegins(session) => {
                     state.sessions.insert(session, (zxid, None));
                 }
@@ -97,7 +109,9 @@ impl State {
             self.owned.entry(owner).or_default().insert(path);
         }
         let (created, version) = before.map_or((zxid, 0), |node| (node.stat.created, node.stat.version + 1));
-        let node = Node { write: txn.write, owner, stat: NodeStat { path, created, modified: zxid, version } };
+        let is_transient = before.map_or(txn.change == Change::CreateTransient { path }, |node| node.is_transient);
+        let node =
+            Node { write: txn.write, owner, is_transient, stat: NodeStat { path, created, modified: zxid, version } };
         self.nodes.entry(path).or_default().push((zxid, Some(node)));
         self.trigger(zxid, if before.is_some() { EventKind::DataChanged } else { EventKind::Created }, path);
         Ok(())
@@ -132,6 +146,11 @@ impl State {
     /// Returns the number of znodes that exist at `zxid`.
     pub fn count(&self, zxid: Zxid) -> usize {
         self.nodes.keys().filter(|path| self.node(**path, zxid).is_some()).count()
+    }
+
+    /// Returns the digest of the znodes that exist at `zxid`.
+    pub fn children_digest(&self, zxid: Zxid) -> u64 {
+        digest_of(self.nodes.keys().copied().filter(|path| self.node(*path, zxid).is_some()))
     }
 
     fn node(&self, path: Path, zxid: Zxid) -> Option<Node> {

@@ -27,6 +27,10 @@ pub struct EnsembleChecker {
     positions: Vec<Option<ServerPosition>>,
     /// When each session last received a reply, and its timeout.
     answered: BTreeMap<Session, (Micros, Micros)>,
+    /// The sessions that an operator has asked to close.
+    closing: BTreeSet<Session>,
+    /// The sessions that have seen a transaction which `recover` or `restore` has lost, each with the last one.
+    misled: BTreeMap<Session, Zxid>,
     /// Whether each client has finished its work after the last fault.
     finished: Vec<bool>,
     /// The members that act as leader. There may be several, because a deposed leader may not know it yet. The next two
@@ -56,6 +60,8 @@ impl EnsembleChecker {
             ordered: BTreeMap::new(),
             positions: vec![None; servers],
             answered: BTreeMap::new(),
+            closing: BTreeSet::new(),
+            misled: BTreeMap::new(),
             finished: vec![false; nodes - servers],
             leaders: BTreeSet::new(),
             leaderless_since: 0,
@@ -140,7 +146,10 @@ impl EnsembleChecker {
         let (Change::SessionEnds(session), None) = (txn.change, txn.write) else { return Ok(()) };
         let Some((answered, timeout)) = self.answered.get(&session) else { return Ok(()) };
         let (percent, lost) = EXPIRY_TOLERANCE;
-        if at + timeout * percent / 100 + lost >= answered + timeout {
+        if at + timeout * percent / 100 + lost >= answered + timeout
+            || self.closing.contains(&session)
+            || self.misled.contains_key(&session)
+        {
             return Ok(());
         }
         let (silence, timeout) = ((at - answered) / MILLI, timeout / MILLI);
@@ -148,6 +157,23 @@ impl EnsembleChecker {
             "sessions: session {session:#x} expired {silence} ms after its last reply, but its timeout is \
                  {timeout} ms"
         ))
+    }
+
+    /// Continues with the history that ends at `last`. Its end may never have been committed.
+    fn rewind(&mut self, last: Zxid) -> Result<(), String> {
+        let mut history = std::iter::successors(Some(last), |zxid| Some(self.ordered.get(zxid)?.1));
+        let kept = history.find(|zxid| self.checks.history.has(*zxid)).unwrap_or(0);
+        self.misled.extend(self.checks.rewind(kept)?);
+        Ok(())
+    }
+
+    /// Records that a client's session was accepted. A client that has seen a lost write may believe that it holds a
+    /// lock, so it must be told that its session has expired.
+    fn on_served(&mut self, at: Micros, session: Session, timeout: Micros) -> Result<(), String> {
+        self.answered.insert(session, (at, timeout));
+        self.misled.get(&session).map_or(Ok(()), |seen| {
+            Err(format!("lost state: session {session:#x} was resumed, although it has seen {seen:#x}, which is lost"))
+        })
     }
 
     /// Records that a member serves clients, which means that its whole history is committed.
@@ -212,12 +238,14 @@ impl Checker<Process> for EnsembleChecker {
                 }
                 self.observe(at, seen)
             }
-            Report::Served { session, timeout } => {
-                self.answered.insert(session, (at, timeout));
+            Report::Served { session, timeout } => self.on_served(at, session, timeout),
+            Report::Rewound(last) => self.rewind(last),
+            Report::CloseRequested(session) => {
+                self.closing.insert(session);
                 Ok(())
             }
-            // Recipes and proxies have their own checkers.
-            Report::Recipe(_) | Report::Proxied(..) => Ok(()),
+            // Recipes and proxies have their own checkers, and a server checks its own exit.
+            Report::Recipe(_) | Report::Proxied(..) | Report::Exits(_) => Ok(()),
             Report::Finished => {
                 self.finished[node - self.servers] = true;
                 Ok(())

@@ -8,11 +8,13 @@
 //! unanswered when a connection closes is never resent with the same xid. In a run with proxies, this holds
 //! for the xids that the client reports, while those on the wire restart on each connection.
 
+pub mod requests;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use ids::SessionId;
 use proto::jute::{Record as _, decode};
-use proto::record::{ConnectRequest, ConnectResponse, ReplyHeader, WatcherEvent, xid};
+use proto::record::{ConnectRequest, ConnectResponse, ControlRequest, ReplyHeader, WatcherEvent, xid};
 use tree::session::password;
 
 use super::frames::{self, ClientOp};
@@ -37,12 +39,8 @@ const REPLIES_TO_FINISH: usize = 5;
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of requests that are reconfigurations, if membership is dynamic.
 const RECONFIG_PERCENT: usize = 3;
-/// The default frequencies of creates, sequential creates, sets, multis, deletes, reads, syncs and closes.
-pub const REQUEST_WEIGHTS: [u32; 8] = [16, 4, 30, 4, 10, 24, 6, 1];
-/// The xid of requests to transfer leadership. Their replies are not checked.
-const TRANSFER_XID: i32 = i32::MAX;
-/// The percentage of reads whose reply takes several turns.
-const LONG_READ_PERCENT: usize = 5;
+/// The xid of an operator's requests. Their replies are not checked.
+const CONTROL_XID: i32 = i32::MAX;
 /// In a run with proxies: the percentage of abandoned connections whose other side is not notified, of connections that
 /// authenticate, and of connections that start with a sync.
 const UNNOTICED_PERCENT: usize = 30;
@@ -243,9 +241,12 @@ impl Client {
             self.is_authenticated = true;
             return self.send_special(xid::AUTH, ClientOp::Auth, context);
         }
-        if !context.is_quiet() && context.random().chance(self.setup.transfer_percent) {
-            let successor = context.random().below(self.setup.servers);
-            return self.send(frames::encode_transfer(TRANSFER_XID, successor, context.random().chance(30)), context);
+        if !context.is_quiet() && context.random().chance(self.setup.control_percent) {
+            let request = requests::choose_control(&self.setup, context.random());
+            if let ControlRequest::CloseSession { session, .. } = request {
+                context.report(Report::CloseRequested(session as Session));
+            }
+            return self.send(frames::encode_control(CONTROL_XID, &request), context);
         }
         if context.is_quiet() && self.done >= REPLIES_TO_FINISH {
             // Stop sending. On a slow network, some request would otherwise always be outstanding.
@@ -297,21 +298,7 @@ impl Client {
         if self.setup.proxies.is_some() {
             return workload::choose_op(self.setup.paths, self.is_authenticated, random);
         }
-        let path = random.below(paths) as Path;
-        match random.weighted(&self.setup.request_weights) {
-            0 => ClientOp::Create(path, random.chance(40)),
-            1 => ClientOp::CreateNext { is_ephemeral: random.chance(70) },
-            2 => ClientOp::Set(path, if random.chance(20) { random.below(4) as i32 } else { -1 }),
-            3 => ClientOp::SetBoth(path, (path + 1) % self.setup.paths),
-            4 => ClientOp::Delete(path),
-            5 if random.chance(LONG_READ_PERCENT) => ClientOp::LongRead(path),
-            5 if self.watched.contains(&path) => ClientOp::Read(path, false),
-            5 if random.chance(20) => ClientOp::Watch(path),
-            5 => ClientOp::Read(path, random.chance(25)),
-            6 => ClientOp::Sync,
-            _ if self.outstanding.is_empty() && random.chance(30) => ClientOp::Close,
-            _ => ClientOp::Read(path, false),
-        }
+        requests::choose(&self.setup, self.outstanding.is_empty(), |path| self.watched.contains(&path), random)
     }
 
     fn send_op(&mut self, wish: ClientOp, context: &mut Context<'_, Process>) {
@@ -320,7 +307,7 @@ impl Client {
         self.next_xid += 1;
         let call = match wish {
             ClientOp::Read(path, false)
-            | ClientOp::LongRead(path)
+            | ClientOp::LongRead(path, _)
             | ClientOp::List(path, _)
             | ClientOp::AddWatch(path, _)
             | ClientOp::RemoveWatches(path) => Call::Read { path, watches: false },
@@ -335,10 +322,13 @@ impl Client {
         context.report(Report::Check(CheckEvent::Invoked { session, xid, call }));
         self.outstanding.push_back(PendingRequest { xid, op: wish });
         let (write, wire_xid) = (WriteId { session, xid }, (xid - self.xid_offset) as i32);
+        let mut request = frames::encode_request(write, wire_xid, wish);
         if let (Some(_), Some(conn)) = (&self.setup.proxies, self.conn) {
             self.setup.write_ids.on_sent(conn, wire_xid, write);
+            // The copy at the end identifies the request after a proxy has replaced its xid.
+            request = frames::frame(|writer| writer.raw(&[&request[4..], &wire_xid.to_be_bytes()].concat()));
         }
-        self.send(frames::encode_request(write, wire_xid, wish), context);
+        self.send(request, context);
     }
 
     fn on_frames(&mut self, context: &mut Context<'_, Process>) {
@@ -358,7 +348,8 @@ impl Client {
         let response: ConnectResponse<'_> = decode(frame).expect("the server sends a valid ConnectResponse");
         if response.session_id == 0 {
             context.note(|| format!("session {:x?} has expired", self.session.map(|(session, _)| session)));
-            self.session = None;
+            // Like the real clients, it forgets its zxid, which a recovery may have lost.
+            (self.session, self.last_zxid) = (None, 0);
             return self.hang_up(context);
         }
         let session = response.session_id as Session;
@@ -366,6 +357,7 @@ impl Client {
             assert_eq!(before, session, "the server resumed a different session");
         } else {
             self.next_xid = 1;
+            self.setup.roster.add(session);
             self.session = Some((session, response.timeout_ms));
         }
         let server = self.server;
@@ -405,7 +397,7 @@ impl Client {
                 assert_eq!(header.err, 0, "authentication cannot fail");
                 return self.report(|| ProxyEvent::Authenticated, context);
             }
-            TRANSFER_XID => return,
+            CONTROL_XID => return,
             xid::PING => {
                 return self.report(|| ProxyEvent::Reply(Reply::decode(0, ClientOp::Ping, header, body)), context);
             }
@@ -425,7 +417,12 @@ impl Client {
         let xid = (header.xid as Xid).wrapping_add(self.xid_offset);
         let wish = asked.filter(|asked| asked.xid == xid).map(|asked| asked.op);
         // A reply that is out of order is reported anyway, and the checks reject it.
-        let answer = wish.map_or(Answer::Refused, |wish| frames::decode_reply(wish, header.err, body));
+        let answer = match wish {
+            // The end of a local session is no transaction.
+            Some(ClientOp::Close) if self.setup.has_local_sessions => Answer::Refused,
+            Some(wish) => frames::decode_reply(wish, header.err, body),
+            None => Answer::Refused,
+        };
         if let (Some(ClientOp::Read(path, true)), Answer::Value(None)) = (wish, answer) {
             self.watched.remove(&path);
         }

@@ -27,20 +27,22 @@ pub const LAYOUTS: [&str; 6] = [
 ];
 const LAYOUT_WEIGHTS: [u32; 6] = [8, 4, 3, 1, 1, 1];
 
-/// The settings that are the same in every run.
-const SETTINGS: &str = "\
-    tickTime=200\n\
-    initLimit=10\n\
-    syncLimit=5\n\
-    maxClientCnxns=0\n\
-    cnxTimeout=500\n\
-    fastleader.minNotificationInterval=100\n\
-    fastleader.maxNotificationInterval=1000\n\
-    nio.sessionlessCnxnTimeout=1000\n\
-    jute.maxbuffer.extrasize=1048576\n\
-    ringkeeper.heartbeatMs=50\n\
-    ringkeeper.suspectAfterMs=300\n\
-    ringkeeper.connectionMemoryMb=64\n";
+/// The settings that are the same in every run with random faults.
+const SETTINGS: [&str; 13] = [
+    "tickTime=200",
+    "initLimit=10",
+    "syncLimit=5",
+    "maxClientCnxns=0",
+    "cnxTimeout=500",
+    "fastleader.minNotificationInterval=100",
+    "fastleader.maxNotificationInterval=1000",
+    "nio.sessionlessCnxnTimeout=1000",
+    "ringkeeper.heartbeatMs=50",
+    "ringkeeper.suspectAfterMs=300",
+    "extendedTypesEnabled=true",
+    "-Dznode.container.checkIntervalMs=300",
+    "-Dznode.container.maxNeverUsedIntervalMs=200",
+];
 
 /// The deployment of all servers of a run.
 #[derive(Clone, Debug)]
@@ -49,7 +51,7 @@ pub struct Deployment {
     pub is_standalone: bool,
     /// One of [`LAYOUTS`].
     pub layout: &'static str,
-    /// The lines of `zoo.cfg` that depend on the seed. A later line overrides an earlier one.
+    /// The lines of `zoo.cfg`, and properties in the form `-Dkey=value`. A later line overrides an earlier one.
     pub settings: Vec<String>,
     /// `jute.maxbuffer`.
     pub request_len_max: usize,
@@ -69,7 +71,7 @@ impl Deployment {
         let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
         // A value near the limit causes frequent handovers.
         let first_counter = if random.chance(25) { ROLL_OVER_AT - 1 - random.below(300) as u32 } else { 0 };
-        let settings = vec![
+        let drawn = [
             format!("leader.maxTimeToWaitForEpoch={}", random.pick(&[300, 2000])),
             format!("connectToLearnerMasterLimit={}", random.pick(&[3, 10])),
             format!("leader.maxConcurrentSnapSyncs={snap_syncs}"),
@@ -80,6 +82,7 @@ impl Deployment {
             format!("testingonly.initialZxid={first_counter}"),
             format!("ringkeeper.scrub.pauseMs={}", random.pick(&[0, 0, 300, 2000])),
         ];
+        let settings = SETTINGS.map(str::to_owned).into_iter().chain(drawn).collect();
         let limits = FixedLimits {
             // Keep little history in memory, so that large values evict the rest.
             history_bytes: segment_kib as usize * 1024 / 16,
@@ -88,6 +91,8 @@ impl Deployment {
             election_settle_ms: 50 + random.below(100) as i64,
             result_buffer_bytes_max: 0,
             load_threads: LoadThreads::One,
+            // At most, a slice has two units of work, or one child of a listing.
+            slice_halvings: random.pick(&[0, 0, 5, 7, 9]),
         };
         let (layout, send_buffer_len) = (LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)], WINDOW * random.pick(&[1, 4, 16]));
         Deployment {
@@ -111,12 +116,17 @@ impl Deployment {
     /// # Panics
     /// If a real server could not start with it.
     pub fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> (Config, Plan) {
-        let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n{SETTINGS}", data_dir.display());
+        let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n", data_dir.display());
+        text += "jute.maxbuffer.extrasize=1048576\nringkeeper.connectionMemoryMb=64\n";
         text += &format!("standaloneEnabled={}\n", self.is_standalone);
         let list = members.to_text();
         let lines = list.lines().filter(|line| !line.starts_with("version=") && !self.is_standalone);
-        lines.chain(self.settings.iter().map(String::as_str)).for_each(|line| text.extend([line, "\n"]));
-        let defines = [Define::parse(&format!("jute.maxbuffer={}", self.request_len_max))];
+        let (properties, own): (Vec<_>, Vec<_>) =
+            self.settings.iter().map(String::as_str).partition(|line| line.starts_with("-D"));
+        lines.chain(own).for_each(|line| text.extend([line, "\n"]));
+        let request_len_max = format!("-Djute.maxbuffer={}", self.request_len_max);
+        let defines: Vec<_> =
+            properties.into_iter().chain([&*request_len_max]).map(|it| Define::parse(&it[2..])).collect();
         let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &(node + 1).to_string(), &defines);
         let mut config =
             loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}")).config;

@@ -6,14 +6,16 @@ use std::ops::Range;
 use proto::jute::{Reader, Record, Writer, decode};
 use proto::record::{
     Acl, AddWatchRequest, AuthPacket, CONTROL_OP, ControlRequest, Create2Response, CreateRequest, CreateResponse,
-    DeleteRequest, ExistsRequest, ExistsResponse, GetChildrenRequest, GetDataRequest, GetDataResponse, Id, MultiOp,
-    MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse, MultiResult, NO_MEMBER, ReconfigRequest,
-    RemoveWatchesRequest, Request, RequestHeader, SetDataRequest, SetDataResponse, SyncRequest,
+    CreateTtlRequest, DeleteRequest, ExistsRequest, ExistsResponse, GetChildrenRequest, GetChildrenResponse,
+    GetDataRequest, GetDataResponse, Id, MultiOp, MultiReadOp, MultiReadRequest, MultiRequest, MultiResponse,
+    MultiResult, ReconfigRequest, RemoveWatchesRequest, Request, RequestHeader, SetDataRequest, SetDataResponse,
+    SyncRequest,
 };
 use tree::acl::perms;
 use tree::code::Code;
 
 use super::line;
+use crate::check::state::digest_of;
 use crate::check::{Answer, CONFIG, Path, ROOT, WriteId};
 use crate::network::NodeId;
 
@@ -27,8 +29,9 @@ const USER: &str = "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=";
 /// The watcher type with which removeWatches removes watches of every kind.
 const ANY_WATCH: i32 = 3;
 
-/// The number of reads of a missing znode that make a multiRead longer than one slice.
-const PADDING_READS: usize = 256;
+/// The create modes of a container and of a TTL znode.
+const CONTAINER: i32 = 4;
+const TTL: i32 = 5;
 
 /// An operation that a simulated client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -40,6 +43,13 @@ pub enum ClientOp {
         /// Whether the znode is ephemeral.
         is_ephemeral: bool,
     },
+    /// Creates a znode that the leader deletes when it is due.
+    CreateTransient {
+        /// The znode.
+        path: Path,
+        /// Its time to live, or `None` for a container.
+        ttl_ms: Option<u16>,
+    },
     /// Sets a znode's data if it has the given version, or any version for -1.
     Set(Path, i32),
     /// Sets the data of two znodes atomically.
@@ -50,8 +60,8 @@ pub enum ClientOp {
     Delete(Path),
     /// Reads a znode's data. If the flag is set and the znode exists, also sets a watch.
     Read(Path, bool),
-    /// Reads a znode's data at the end of a multiRead that the server answers in several turns.
-    LongRead(Path),
+    /// Reads a znode's data in a multiRead, after this many reads of a missing znode. The server answers in several turns.
+    LongRead(Path, u16),
     /// Checks whether a znode exists, and sets a watch either way.
     Watch(Path),
     /// Lists a znode's children. If the flag is set and the znode exists, also sets a watch.
@@ -133,17 +143,14 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
     };
     let set = |path, version| SetDataRequest { path: Some(name(path).into()), data: Some(&data), version };
     let delete = |path| DeleteRequest { path: Some(name(path).into()), version: -1 };
-    let reconfig = |joining: Option<String>, leaving: Option<String>| ReconfigRequest {
-        joining_servers: joining.map(Cow::Owned),
-        leaving_servers: leaving.map(Cow::Owned),
-        new_members: None,
-        cur_config_id: -1,
-    };
-    // The quorums of two lists can be disjoint only if the lists differ in several members.
-    let changes_several = write.xid.is_multiple_of(2);
     let request = match wish {
         ClientOp::Create(path, is_ephemeral) => Request::Create(create(name(path), i32::from(is_ephemeral))),
         ClientOp::CreateNext { is_ephemeral } => Request::Create2(create("/s".to_owned(), 2 + i32::from(is_ephemeral))),
+        ClientOp::CreateTransient { path, ttl_ms: None } => Request::CreateContainer(create(name(path), CONTAINER)),
+        ClientOp::CreateTransient { path, ttl_ms: Some(ttl) } => {
+            let CreateRequest { path, data, acl, flags } = create(name(path), TTL);
+            Request::CreateTtl(CreateTtlRequest { path, data, acl, flags, ttl_ms: ttl.into() })
+        }
         ClientOp::Set(path, version) => Request::SetData(set(path, version)),
         ClientOp::SetBoth(one, other) => {
             let ops = [one, other].map(|path| MultiOp::SetData(set(path, -1)));
@@ -165,21 +172,14 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
             Request::Auth(AuthPacket { auth_type: 0, scheme: Some("digest".into()), auth: Some(CREDENTIALS) })
         }
         ClientOp::Read(path, watch) => Request::GetData(GetDataRequest { path: Cow::Owned(name(path)), watch }),
-        ClientOp::LongRead(path) => {
-            let paths = std::iter::repeat_n("/-".to_owned(), PADDING_READS).chain([name(path)]);
+        ClientOp::LongRead(path, padding) => {
+            let paths = std::iter::repeat_n("/-".to_owned(), padding.into()).chain([name(path)]);
             let ops = paths.map(|path| MultiReadOp::GetData(GetDataRequest { path: path.into(), watch: false }));
             Request::MultiRead(MultiReadRequest { ops: ops.collect() })
         }
         ClientOp::Watch(path) => Request::Exists(ExistsRequest { path: Cow::Owned(name(path)), watch: true }),
-        ClientOp::Join { node, observes } => {
-            let role = if observes { "observer" } else { "participant" };
-            let earlier = (0..node).filter(|_| changes_several).map(|node| line(node, "participant"));
-            Request::Reconfig(reconfig(Some(earlier.chain([line(node, role)]).collect::<Vec<_>>().join(",")), None))
-        }
-        ClientOp::Leave(node) if changes_several => {
-            Request::Reconfig(reconfig(None, Some(format!("{},{}", node + 1, node + 2))))
-        }
-        ClientOp::Leave(node) => Request::Reconfig(reconfig(None, Some((node + 1).to_string()))),
+        // The quorums of two lists can be disjoint only if the lists differ in several members.
+        ClientOp::Join { .. } | ClientOp::Leave(_) => Request::Reconfig(reconfig(wish, write.xid.is_multiple_of(2))),
         ClientOp::Sync => Request::Sync(SyncRequest { path: Some("/".into()) }),
         ClientOp::Close => Request::CloseSession,
         ClientOp::Ping => Request::Ping,
@@ -190,13 +190,26 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
     })
 }
 
-/// Encodes the request of `transfer-leader --to`. If `drains` is set, it is that of `drain`, so `node` must not lead.
-pub fn encode_transfer(xid: i32, node: NodeId, drains: bool) -> Vec<u8> {
-    let member = node as i64 + 1;
-    let (successor, draining) = if drains { (NO_MEMBER, vec![member]) } else { (member, Vec::new()) };
+fn reconfig(change: ClientOp, changes_several: bool) -> ReconfigRequest<'static> {
+    let (joining, leaving) = match change {
+        ClientOp::Join { node, observes } => {
+            let role = if observes { "observer" } else { "participant" };
+            let earlier = (0..node).filter(|_| changes_several).map(|node| line(node, "participant"));
+            (Some(earlier.chain([line(node, role)]).collect::<Vec<_>>().join(",")), None)
+        }
+        ClientOp::Leave(node) if changes_several => (None, Some(format!("{},{}", node + 1, node + 2))),
+        ClientOp::Leave(node) => (None, Some((node + 1).to_string())),
+        other => unreachable!("{other:?} changes no members"),
+    };
+    let (joining_servers, leaving_servers) = (joining.map(Cow::Owned), leaving.map(Cow::Owned));
+    ReconfigRequest { joining_servers, leaving_servers, new_members: None, cur_config_id: -1 }
+}
+
+/// Encodes an operator's request as a frame with the given xid.
+pub fn encode_control(xid: i32, request: &ControlRequest) -> Vec<u8> {
     frame(|writer| {
         RequestHeader { xid, op: CONTROL_OP }.encode(writer);
-        ControlRequest::TransferLeader { successor, draining, unchecked: Vec::new(), is_dry_run: false }.encode(writer);
+        request.encode(writer);
     })
 }
 
@@ -220,7 +233,7 @@ pub fn decode_reply(wish: ClientOp, err: i32, body: &[u8]) -> Answer {
         ClientOp::Read(path, _) | ClientOp::Watch(path) if PRIVATE.contains(&path) && err != 0 => {
             return Answer::Refused;
         }
-        ClientOp::Read(..) | ClientOp::LongRead(_) | ClientOp::Watch(_) | ClientOp::Sync => {
+        ClientOp::Read(..) | ClientOp::LongRead(..) | ClientOp::Watch(_) | ClientOp::Sync => {
             assert_eq!(err, 0, "{wish:?} cannot fail")
         }
         _ if err != 0 => return Answer::Refused,
@@ -231,16 +244,21 @@ pub fn decode_reply(wish: ClientOp, err: i32, body: &[u8]) -> Answer {
             let found: GetDataResponse<'_> = record(body);
             return Answer::Value(write_of(found.data.expect("clients never write null")));
         }
-        ClientOp::LongRead(_) => {
+        ClientOp::LongRead(_, padding) => {
             let MultiResponse { results } = record(body);
-            let MultiResult::GetData(found) = &results[PADDING_READS] else { return Answer::Value(None) };
+            let MultiResult::GetData(found) = &results[usize::from(padding)] else { return Answer::Value(None) };
             return Answer::Value(write_of(found.data.expect("clients never write null")));
         }
         ClientOp::Watch(_) => return Answer::ModifiedAt(Some(record::<ExistsResponse>(body).stat.mzxid as u64)),
+        ClientOp::List(ROOT, _) => {
+            let GetChildrenResponse { children } = record(body);
+            return Answer::Children(digest_of(children.iter().filter_map(|child| number(&format!("/{child}")))));
+        }
         ClientOp::Sync | ClientOp::List(..) | ClientOp::AddWatch(..) | ClientOp::RemoveWatches(_) => {
             return Answer::Refused;
         }
         ClientOp::Create(path, _) => assert_eq!(record::<CreateResponse<'_>>(body).path, name(path)),
+        ClientOp::CreateTransient { path, .. } => assert_eq!(record::<Create2Response<'_>>(body).path, name(path)),
         ClientOp::CreateNext { .. } => assert!(number(&record::<Create2Response<'_>>(body).path) >= Some(SEQUENTIAL)),
         ClientOp::Set(..) => _ = record::<SetDataResponse>(body),
         ClientOp::SetBoth(..) | ClientOp::Replace(_) => {

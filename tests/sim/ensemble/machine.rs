@@ -1,7 +1,7 @@
-//! The machine on which a server runs: the [`Environment`] and the [`Host`] that replace the operating system.
+//! The machine on which a server or a proxy runs: the [`Environment`] and the [`Host`] that replace the operating system.
 //!
 //! The server's code calls the machine while [`threads`] runs it. What it does to the outside is queued as [`Output`]s,
-//! which the [process](super::server) passes to the world at the end of the event.
+//! which the [program](super::program) passes to the world at the end of the event.
 //!
 //! Invariant: time passes only between events, or through work. Each thread sees the time at which its step began, plus
 //! the cost of the [work](server::task::work) that it has counted since.
@@ -28,7 +28,7 @@ use super::operator::SharedOperator;
 use super::{Report, Setup, address_of, node_of};
 use crate::disk::SimDisk;
 use crate::network::NodeId;
-use crate::schedule::{MILLI, Micros};
+use crate::schedule::{MILLI, Micros, SECOND};
 use sockets::{SocketOp, Sockets};
 use threads::Submitted;
 
@@ -153,9 +153,20 @@ fn current<T>(act: impl FnOnce(&Machine) -> T) -> T {
     with_current(act).expect("a server runs only on its machine")
 }
 
+/// Sends a report to the checker, from the machine whose code is running.
+pub fn report(report: Report) {
+    current(|machine| machine.output(Output::Report(report)));
+}
+
+/// Starts a thread on the machine whose code is running.
+pub fn start_thread(name: &str, main: impl Future<Output = ()> + 'static) {
+    current(|machine| machine.start_executor(name, Box::pin(main)));
+}
+
 /// Converts an instant to the monotonic clock of the world, rounding up.
 fn micros_of(instant: Instant) -> Micros {
-    instant.saturating_duration_since(*BOOT).as_nanos().div_ceil(1000) as Micros
+    let uptime = instant.saturating_duration_since(*BOOT);
+    uptime.as_secs() * SECOND + Micros::from(uptime.subsec_nanos().div_ceil(1000))
 }
 
 impl Environment for Machine {
@@ -202,6 +213,8 @@ pub enum SimHost {}
 
 impl Host for SimHost {
     type Disk = SimDisk;
+
+    const NEEDS_LOCKS: bool = false;
 
     fn disk() -> SimDisk {
         current(|machine| machine.disk.clone())

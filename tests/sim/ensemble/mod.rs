@@ -2,12 +2,14 @@
 //!
 //! A `Process` is a server, a client or a proxy, depending on its node id. All report what they do to the checker.
 //!
-//! - Servers: [`server`] is the process, which runs on a [`machine`] as its [`deployment`] says. [`log_capture`] captures
-//!   its log output.
+//! - Servers: [`server`] is the process, which runs as a [`program`] on a [`machine`] as its [`deployment`] says.
+//!   [`log_capture`] captures its log output.
 //! - Clients: [`client`] sends random requests, which [`frames`] encodes. [`users`] has clients that use recipes,
-//!   and [`overload`] has clients that cause bursts of work.
+//!   [`overload`] has clients that cause bursts of work, and [`read_only`] one that visits members without a leader.
+//!   [`remote`] only carries the connections of a script.
 //! - Proxies: [`proxied`] puts proxies between clients and servers, and [`write_ids`] follows writes through them.
 //! - Setup: [`trial`] derives the ensemble and faults from a seed, and [`operator`] manages membership lists.
+//!   [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
 //! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`txn_summary`] converts transactions for the
 //!   checks. [`checker`] evaluates the reports, or [`lineage`] when a majority of disks is wiped. [`forger`]
 //!   injects a bug that the checks must find.
@@ -17,6 +19,7 @@
 pub mod checker;
 pub mod client;
 pub mod deployment;
+pub mod disaster;
 pub mod forger;
 pub mod frames;
 pub mod lineage;
@@ -25,8 +28,12 @@ pub mod machine;
 pub mod monitor;
 pub mod operator;
 pub mod overload;
+pub mod program;
 pub mod proxied;
 pub mod quorum_tap;
+pub mod read_only;
+pub mod remedy;
+pub mod remote;
 pub mod server;
 #[cfg(test)]
 mod tests;
@@ -42,17 +49,21 @@ use zab::config::EnsembleConfig;
 
 use crate::check::{CheckEvent, Session, Txn, Zxid};
 use crate::faults::Fault;
-use crate::network::NodeId;
-use crate::schedule::Micros;
+use crate::network::{NodeId, NodeSet};
+use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 use crate::world::{Context, Event, Node};
 use client::Client;
+use client::requests::{REQUEST_WEIGHTS, Roster};
 use deployment::Deployment;
 use forger::Forger;
 use operator::SharedOperator;
 use overload::crowd::{Burst, Crowd};
-use proxied::driver::Proxy;
+use proxied::process::Proxy;
 use proxied::{ProxyEvent, ProxySetup};
+use read_only::ReadOnlyClient;
+use remedy::Backup;
+use remote::Remote;
 use server::Server;
 use users::user::User;
 use users::{RecipeEvent, RecipeSetup};
@@ -80,10 +91,20 @@ pub struct Setup {
     pub think_time_max: Micros,
     /// The percentage of a client's steps in which it moves to another server.
     pub reconnect_percent: usize,
-    /// The relative frequency of each kind of request, in the order of [`client::REQUEST_WEIGHTS`].
-    pub request_weights: [u32; 8],
-    /// The percentage of a client's steps in which it asks the leader to hand over, as an operator does.
-    pub transfer_percent: usize,
+    /// The relative frequency of each kind of request, in the order of [`REQUEST_WEIGHTS`].
+    pub request_weights: [u32; 10],
+    /// The percentage of a client's steps in which it sends an operator's request.
+    pub control_percent: usize,
+    /// The sessions that an operator can close.
+    pub roster: Roster,
+    /// The operator's backup.
+    pub backup: Backup,
+    /// Whether sessions are local until they create an ephemeral znode.
+    pub has_local_sessions: bool,
+    /// The client that accepts a read-only server, if servers have that mode.
+    pub read_only_client: Option<NodeId>,
+    /// Whether a script controls the only client. The checks then ignore what transactions change.
+    pub is_scripted: bool,
     /// The shortest session timeout that clients request, in ms.
     pub session_timeout_min_ms: i32,
     /// The number of znodes that clients contend for.
@@ -94,8 +115,8 @@ pub struct Setup {
     pub forges_confirmations: bool,
     /// The percentage of restarted servers that find their tree wrong once they serve, and heal.
     pub divergence_percent: usize,
-    /// The server whose files are damaged during the run, if any.
-    pub damaged: Option<NodeId>,
+    /// The servers whose files are damaged during the run.
+    pub damaged: NodeSet,
     /// Whether a server may exit with an error, because disks fail or lose their data.
     pub may_fail: bool,
     /// The burst of work that the only client process causes, if any.
@@ -106,6 +127,38 @@ pub struct Setup {
     pub proxies: Option<ProxySetup>,
     /// Identifies writes whose xids are reused or replaced.
     pub write_ids: WriteIds,
+}
+
+impl Setup {
+    /// Returns the setup of `servers` servers with plain clients, and without any option.
+    pub fn new(servers: usize, config: Arc<EnsembleConfig>, deployment: Deployment) -> Setup {
+        Setup {
+            servers,
+            config,
+            operator: None,
+            deployment,
+            think_time_max: 60 * MILLI,
+            reconnect_percent: 0,
+            request_weights: REQUEST_WEIGHTS,
+            control_percent: 0,
+            roster: Roster::default(),
+            backup: Backup::default(),
+            has_local_sessions: false,
+            read_only_client: None,
+            is_scripted: false,
+            session_timeout_min_ms: 400,
+            paths: 8,
+            usage: None,
+            forges_confirmations: false,
+            divergence_percent: 0,
+            damaged: 0,
+            may_fail: true,
+            burst: None,
+            unit_cost: 1,
+            proxies: None,
+            write_ids: WriteIds::default(),
+        }
+    }
 }
 
 /// An event that a node reports to the checker.
@@ -143,6 +196,12 @@ pub enum Report {
     },
     /// A standalone server has restarted. It will reuse the zxids after this one, which it had not logged.
     ReusesZxids(Zxid),
+    /// `recover` or `restore` has made the history that ends with this transaction the ensemble's.
+    Rewound(Zxid),
+    /// An operator asks to close a session.
+    CloseRequested(Session),
+    /// A process exits, for this reason.
+    Exits(String),
     /// A member stopped serving clients.
     Idle,
     /// An event that is passed to the checks unchanged.
@@ -172,6 +231,10 @@ pub enum Process {
     Client(Box<Client>),
     /// A client that uses a recipe.
     User(Box<User>),
+    /// A client that accepts a read-only server.
+    ReadOnlyClient(Box<ReadOnlyClient>),
+    /// The client of a script.
+    Remote(Box<Remote>),
     /// Many clients that act together.
     Crowd(Box<Crowd>),
     /// A proxy. Proxies are the last nodes.
@@ -184,7 +247,7 @@ impl Process {
         match self {
             Process::Server(server) => Some(server),
             Process::Forger(forger) => Some(&forger.server),
-            Process::Client(_) | Process::User(_) | Process::Crowd(_) | Process::Proxy(_) => None,
+            _ => None,
         }
     }
 }
@@ -202,6 +265,10 @@ impl Node for Process {
             Process::Server(Box::new(Server::boot(setup, context)))
         } else if let Some(proxies) = setup.proxies.as_ref().filter(|proxies| proxies.nodes.contains(&context.id())) {
             Process::Proxy(Box::new(Proxy::boot(setup, proxies, context)))
+        } else if setup.is_scripted {
+            Process::Remote(Box::default())
+        } else if setup.read_only_client == Some(context.id()) {
+            Process::ReadOnlyClient(Box::new(ReadOnlyClient::boot(setup.servers, context)))
         } else if let Some(burst) = setup.burst {
             Process::Crowd(Box::new(Crowd::boot(burst, setup.servers, context)))
         } else if let Some(usage) = setup.usage {
@@ -216,6 +283,8 @@ impl Node for Process {
             Process::Server(server) => server.on_event(event, context),
             Process::Forger(forger) => forger.on_event(event, context),
             Process::Client(client) => client.on_event(event, context),
+            Process::ReadOnlyClient(client) => client.on_event(event, context),
+            Process::Remote(remote) => remote.on_event(event),
             Process::User(user) => user.on_event(event, context),
             Process::Crowd(crowd) => crowd.on_event(event, context),
             Process::Proxy(proxy) => proxy.on_event(event, context),
@@ -226,7 +295,8 @@ impl Node for Process {
         match self {
             Process::Server(server) => server.on_fault(fault, begins, context),
             Process::Forger(forger) => forger.server.on_fault(fault, begins, context),
-            Process::Client(_) | Process::User(_) | Process::Crowd(_) | Process::Proxy(_) => {}
+            Process::Proxy(proxy) => proxy.on_fault(fault, begins, context),
+            _ => {}
         }
     }
 }
@@ -234,6 +304,12 @@ impl Node for Process {
 /// Returns a server's line in the ensemble configuration. `role` is `participant` or `observer`.
 pub fn line(node: NodeId, role: &str) -> String {
     format!("server.{}={}:{QUORUM_PORT}:{ELECTION_PORT}:{role};{CLIENT_PORT}", node + 1, host(node))
+}
+
+/// Returns the configuration in which the first `count` nodes vote.
+pub fn voters(count: usize) -> EnsembleConfig {
+    let lines: Vec<String> = (0..count).map(|node| line(node, "participant")).collect();
+    EnsembleConfig::parse(&(lines.join("\n") + "\nversion=0")).expect("the configuration is valid")
 }
 
 /// Returns the host name of a node.

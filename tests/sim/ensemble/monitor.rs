@@ -23,10 +23,12 @@ use zab::outbox::Epochs;
 
 use super::machine::{Machine, Output};
 use super::operator::SharedOperator;
+use super::remedy::Backup;
 use super::write_ids::WriteIds;
 use super::{Report, Setup, txn_summary};
 use crate::check::promises::DurableState;
 use crate::check::{self, CheckEvent, Zxid};
+use crate::network::contains;
 
 /// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
 /// for commits, and one more for the last items of these slices.
@@ -36,7 +38,9 @@ pub const TURN_UNITS_MAX: u64 = 6 * SLICE_UNITS;
 pub struct ServerMonitor {
     machine: Rc<Machine>,
     operator: Option<SharedOperator>,
-    write_ids: WriteIds,
+    backup: Backup,
+    /// `None` if the checks ignore what transactions change.
+    write_ids: Option<WriteIds>,
     divergence_percent: usize,
     is_standalone: bool,
     may_be_damaged: bool,
@@ -93,10 +97,11 @@ impl ServerMonitor {
     pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
         ServerMonitor {
             is_standalone: setup.deployment.is_standalone,
-            may_be_damaged: setup.damaged == Some(machine.node),
+            may_be_damaged: contains(setup.damaged, machine.node),
             machine,
             operator: setup.operator.clone(),
-            write_ids: setup.write_ids.clone(),
+            backup: setup.backup.clone(),
+            write_ids: (!setup.is_scripted).then(|| setup.write_ids.clone()),
             divergence_percent: setup.divergence_percent,
             state: RefCell::default(),
         }
@@ -117,7 +122,7 @@ impl ServerMonitor {
     }
 
     fn summarize(&self, txn: &Txn, digest: u64) -> check::Txn {
-        txn_summary::summarize(txn, digest, &self.write_ids).unwrap_or_else(|problem| panic!("{problem}"))
+        txn_summary::summarize(txn, digest, self.write_ids.as_ref()).unwrap_or_else(|problem| panic!("{problem}"))
     }
 
     fn report_proposal(&self, txn: &Txn, prev: &mut Zxid) {
@@ -151,6 +156,9 @@ impl ServerMonitor {
         let mut state = self.state.borrow_mut();
         state.check_digest(&replica.tree().borrow());
         state.tree.get_or_insert_with(|| Rc::clone(replica.tree()));
+        if state.is_serving {
+            self.backup.offer(&replica.tree().borrow());
+        }
         let Some(member) = replica.member() else { return };
         self.report_log_commands(&mut state, member);
         self.operator.iter().for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
@@ -274,7 +282,7 @@ impl Monitor for ServerMonitor {
             ToServe::Suspend => (Mode::Idle, true),
             _ => return,
         };
-        (state.is_serving, state.is_suspended) = (mode != Mode::Idle, is_suspended);
+        (state.is_serving, state.is_suspended) = (!matches!(mode, Mode::Idle | Mode::ReadOnly), is_suspended);
         let ((zxid, tree), leads) = (state.position, (mode == Mode::Leader).then_some(state.epoch));
         state.led = leads.map(|epoch| (epoch, zxid)).or(state.led);
         self.report(if state.is_serving { Report::Serving { zxid, tree, leads } } else { Report::Idle });

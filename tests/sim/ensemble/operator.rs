@@ -31,8 +31,6 @@ use crate::network::NodeId;
 
 /// The percentage of starts in which a removed server gets an empty disk, when that is safe.
 const REPLACE_PERCENT: usize = 60;
-/// The percentage of restarts in which a server gets its first configuration again.
-const STALE_PERCENT: usize = 50;
 
 /// The operator, shared by all servers. It learns of configuration changes as the servers report them.
 pub type SharedOperator = Rc<RefCell<Operator>>;
@@ -49,6 +47,8 @@ pub struct Operator {
     first: BTreeMap<NodeId, Arc<EnsembleConfig>>,
     /// An injected bug: servers lose the committed configuration in their data at each start.
     pub trusts_configuration: bool,
+    /// The percentage of restarts in which a server gets its first configuration again.
+    pub stale_percent: usize,
     /// The configuration in each server's file.
     files: BTreeMap<NodeId, Arc<EnsembleConfig>>,
     /// The number of times that each server's disk has been replaced.
@@ -77,6 +77,7 @@ impl Operator {
             bases: BTreeMap::new(),
             first: BTreeMap::new(),
             trusts_configuration: false,
+            stale_percent: 50,
             files: BTreeMap::new(),
             replaced,
             learners,
@@ -92,7 +93,7 @@ impl Operator {
         self.replaced[node] += u32::from(is_replaced);
         let data_dir = PathBuf::from(format!("/data{}", self.replaced[node]));
         let config = match file.filter(|_| !is_replaced) {
-            Some(_) if random.chance(STALE_PERCENT) => Arc::clone(&self.first[&node]),
+            Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.first[&node]),
             Some(saved) if !was_removed => saved,
             Some(_) => self.list_for(node, me),
             None => {

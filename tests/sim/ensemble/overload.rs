@@ -10,10 +10,9 @@ pub mod crowd;
 use std::sync::Arc;
 
 use support::random::Random;
-use zab::config::EnsembleConfig;
 
 use super::trial::EnsembleTrial;
-use super::{Process, Report, Setup, line, log_capture};
+use super::{Process, Report, Setup, log_capture, voters};
 use crate::check::Change;
 use crate::faults::{FaultPlan, Profile};
 use crate::network::{NetworkQuality, NodeId};
@@ -44,8 +43,6 @@ impl Trial for OverloadTrial {
         log_capture::fail_on_protocol_violation();
         let mut random = Random::new(seed);
         let mut drawn = EnsembleTrial { profile: Profile::Calm }.draw(&mut random).setup;
-        let lines: Vec<String> = (0..SERVERS).map(|node| line(node, "participant")).collect();
-        let config = EnsembleConfig::parse(&(lines.join("\n") + "\nversion=0")).expect("the configuration is valid");
         let burst = match seed % 2 {
             0 => Burst::Expiry { sessions: 100 + random.below(50), ephemerals: 200 + random.below(100) },
             _ => Burst::Rewatch {
@@ -58,8 +55,13 @@ impl Trial for OverloadTrial {
         drawn.deployment.is_standalone = false;
         // The watches of a client are restored in one request.
         (drawn.deployment.request_len_max, drawn.deployment.segment_kib) = (128 << 10, 1024);
-        let setup =
-            Setup { servers: SERVERS, config: Arc::new(config), unit_cost: UNIT_COST, burst: Some(burst), ..drawn };
+        let setup = Setup {
+            servers: SERVERS,
+            config: Arc::new(voters(SERVERS)),
+            unit_cost: UNIT_COST,
+            burst: Some(burst),
+            ..drawn
+        };
         let (nodes, quality) = (SERVERS + 1, NetworkQuality::LOCAL);
         let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
         let mut checker = OverloadChecker { left: [burst.sessions(); SERVERS], has_begun: false };
@@ -101,12 +103,10 @@ impl Checker<Process> for OverloadChecker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::{Range, run_seeds};
+    use crate::run::assert_passes;
 
     #[test]
     fn a_busy_leader_keeps_its_followers() {
-        if let Some(failure) = run_seeds(&OverloadTrial, &Range { first: 1, seeds: 6, jobs: 2 }).failure {
-            panic!("overload seed {}: {}", failure.seed, failure.message);
-        }
+        assert_passes(&OverloadTrial, 1..=4);
     }
 }

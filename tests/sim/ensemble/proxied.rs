@@ -1,40 +1,41 @@
-//! Runs the production core of the proxy between simulated clients and the servers.
+//! Runs the production proxy between simulated clients and the servers.
 //!
-//! [`driver`] is a proxy's process, which [`link`] connects to servers. [`workload`] chooses the clients' requests, and
+//! [`process`] starts a proxy, and [`wires`] follows its frames. [`workload`] chooses the clients' requests, and
 //! [`trial`] derives a run from a seed. [`checker`] records each client connection, and then checks its [`replies`] and
 //! [`events`] against the history. [`bugs`] injects bugs that these checks must find.
 //!
-//! Invariant: all decisions in a proxy are made by `proxy::core`. The checks of direct connections apply as well.
+//! Invariant: nothing here reimplements a part of the proxy. The checks of direct connections apply as well.
 
 pub mod bugs;
 pub mod checker;
-pub mod driver;
 pub mod events;
-pub mod link;
+pub mod process;
 pub mod replies;
 #[cfg(test)]
 mod tests;
 pub mod trial;
+pub mod wires;
 pub mod workload;
 
 use std::ops::Range;
-
-use proxy::core::Settings;
 
 use crate::check::{Path, Session, Zxid};
 use crate::network::NodeId;
 use bugs::ProxyBug;
 pub use replies::Reply;
 
+/// The servers' PROXY protocol port, if they have one.
+const HEADER_PORT: u16 = 2182;
+
 /// The configuration of a run's proxies.
 #[derive(Clone, Debug)]
 pub struct ProxySetup {
     /// The proxies' nodes, which follow the clients'.
     pub nodes: Range<NodeId>,
-    /// The settings of each proxy.
-    pub settings: Settings,
-    /// The size of each server's ring of recent results.
-    pub ring_bytes: usize,
+    /// The flags of each proxy, except for its addresses.
+    pub flags: Vec<String>,
+    /// Whether the servers have a PROXY protocol port.
+    pub has_header_port: bool,
     /// The percentage of client connections that bypass the proxies.
     pub direct_percent: usize,
     /// The percentage of notifications, and of frames during a move or an authentication, after which the connection to the server breaks.
@@ -55,7 +56,7 @@ pub enum ProxyEvent {
         /// Whether the connection authenticates before its first request.
         is_authenticated: bool,
     },
-    /// The proxy sends the client's unanswered auth packet to this server.
+    /// The proxy first sends the client's auth packet, to this server.
     AuthForwarded(NodeId),
     /// The client receives the reply to an auth packet.
     Authenticated,

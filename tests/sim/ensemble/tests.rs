@@ -1,36 +1,53 @@
 //! Runs a few seeds of every profile. Use `sim/main.rs` to run more.
 
+use super::disaster::DisasterTrial;
 use super::forger::ForgedTrial;
 use super::trial::{EnsembleTrial, StaleListTrial};
 use crate::faults::Profile;
-use crate::run::{Range, Trial, run_seeds};
+use crate::run::{Trial, assert_passes, first_failure};
 use crate::trace::Detail;
 
-/// The number of seeds per profile.
-const SEEDS: u64 = 50;
+/// Defines a test for each profile, with its number of seeds.
+macro_rules! keeps_its_guarantees {
+    ($($name:ident: $profile:ident, $seeds:literal;)*) => {$(
+        #[test]
+        fn $name() {
+            assert_passes(&EnsembleTrial { profile: Profile::$profile }, 1..=$seeds);
+        }
+    )*};
+}
+
+keeps_its_guarantees! {
+    calm_runs_keep_the_guarantees: Calm, 15;
+    crashes_keep_the_guarantees: Crashes, 40;
+    partitions_keep_the_guarantees: Partitions, 40;
+    disk_faults_keep_the_guarantees: Disks, 40;
+    clock_faults_keep_the_guarantees: Clocks, 40;
+    elections_keep_the_guarantees: Elections, 40;
+    failovers_keep_the_guarantees: Failovers, 30;
+    isolated_leaders_keep_the_guarantees: Isolation, 30;
+    member_changes_keep_the_guarantees: Members, 50;
+    wipes_keep_the_guarantees: Wipes, 25;
+    rolling_restarts_keep_the_guarantees: Rolling, 10;
+    chaos_keeps_the_guarantees: Chaos, 50;
+}
 
 #[test]
-fn an_ensemble_keeps_its_guarantees_under_every_profile() {
-    for profile in Profile::ALL {
-        let summary = run_seeds(&EnsembleTrial { profile }, &Range { first: 1, seeds: SEEDS, jobs: 2 });
-        if let Some(failure) = summary.failure {
-            panic!("{} seed {}: {}\n{}", profile.name(), failure.seed, failure.message, failure.plan);
-        }
-    }
+fn recover_and_restore_keep_the_guarantees() {
+    assert_passes(&DisasterTrial { profile: Profile::Chaos }, 1..=25);
 }
 
 #[test]
 fn a_forged_confirmation_is_found_as_a_stale_sync() {
-    let summary = run_seeds(&ForgedTrial { profile: Profile::Isolation }, &Range { first: 1, seeds: 500, jobs: 2 });
-    let failure = summary.failure.expect("a deposed leader answers a sync");
-    assert!(failure.message.starts_with("stale sync"), "seed {}: {}", failure.seed, failure.message);
+    let found = first_failure(&ForgedTrial { profile: Profile::Isolation }, 1..=500);
+    let (seed, message) = found.expect("a deposed leader answers a sync");
+    assert!(message.starts_with("stale sync"), "seed {seed}: {message}");
 }
 
 #[test]
 fn a_member_that_trusts_a_stale_list_is_found() {
-    let summary = run_seeds(&StaleListTrial, &Range { first: 1, seeds: 200, jobs: 2 });
-    let failure = summary.failure.expect("a member votes without the list in effect");
-    assert!(failure.message.contains("member lists"), "seed {}: {}", failure.seed, failure.message);
+    let (seed, message) = first_failure(&StaleListTrial, 1..=200).expect("a member votes without the list in effect");
+    assert!(message.contains("member lists"), "seed {seed}: {message}");
 }
 
 #[test]

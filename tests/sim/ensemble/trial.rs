@@ -10,11 +10,10 @@ use tree::tree::Tree;
 use zab::config::EnsembleConfig;
 
 use super::checker::EnsembleChecker;
-use super::client::REQUEST_WEIGHTS;
+use super::client::requests::REQUEST_WEIGHTS;
 use super::deployment::Deployment;
 use super::lineage::LineageChecker;
 use super::operator::Operator;
-use super::write_ids::WriteIds;
 use super::{Process, Setup, frames, line, log_capture};
 use crate::check::{CheckEvent, Path, Session};
 use crate::faults::damage::Damage;
@@ -58,10 +57,10 @@ pub struct RunParams {
     pub setup: Setup,
     /// The number of nodes.
     pub nodes: usize,
-    observers: usize,
+    pub(super) observers: usize,
     /// The number of servers that are not members initially.
-    joiners: usize,
-    has_groups: bool,
+    pub(super) joiners: usize,
+    pub(super) has_groups: bool,
     /// The duration of the fault phase.
     pub span: Micros,
     /// The quality of the network.
@@ -89,10 +88,7 @@ impl EnsembleTrial {
             ["reconfigEnabled=true", "skipACL=yes"].into_iter().for_each(|line| deployment.set(line));
         }
         let mut setup = Setup {
-            servers,
-            config,
             operator,
-            deployment,
             think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
             reconnect_percent: random.pick(if self.profile == Profile::Elections {
                 &[1, 4, 8, 15]
@@ -100,18 +96,8 @@ impl EnsembleTrial {
                 &[0, 0, 1, 4]
             }),
             request_weights: some_of(REQUEST_WEIGHTS, random),
-            transfer_percent: 0,
-            session_timeout_min_ms: 400,
             paths: random.pick(&[3, 8, 20]),
-            usage: None,
-            forges_confirmations: false,
-            divergence_percent: 0,
-            damaged: None,
-            may_fail: true,
-            burst: None,
-            unit_cost: 1,
-            proxies: None,
-            write_ids: WriteIds::default(),
+            ..Setup::new(servers, config, deployment)
         };
         if self.profile == Profile::Failovers {
             // Busy clients, with timeouts that outlast an election.
@@ -297,22 +283,39 @@ impl Trial for StaleListTrial {
 }
 
 impl EnsembleTrial {
-    fn play_with(&self, params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+    /// Switches on the operator's requests, local sessions and read-only mode, each in some runs.
+    fn draw_features(&self, random: &mut Random, setup: &mut Setup, nodes: usize) {
+        if random.chance(33) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
+            // Authorization of the operator's requests is not under test.
+            setup.deployment.set("skipACL=yes");
+            setup.control_percent = 3;
+        }
+        if random.chance(20) {
+            ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"]
+                .into_iter()
+                .for_each(|line| setup.deployment.set(line));
+            setup.has_local_sessions = true;
+        }
+        if random.chance(30) && nodes - setup.servers > 2 {
+            setup.deployment.set("readonlymode.enabled=true");
+            setup.read_only_client = Some(nodes - 1);
+        }
+    }
+
+    /// Runs one seed with these parameters, and with the features that only clients without proxies or recipes use.
+    pub(super) fn play_with(&self, params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         log_capture::fail_on_protocol_violation();
         let RunParams { mut setup, nodes, quality, .. } = params;
         let servers = setup.servers;
         // Only there does a member have time to heal before the next one fails.
         setup.divergence_percent = if self.profile == Profile::Rolling { 50 } else { 0 };
-        setup.damaged = plan.faults.iter().find_map(|planned| match planned.fault {
-            Fault::Damage { node, .. } => Some(node),
-            _ => None,
-        });
-        setup.may_fail = plan.faults.iter().any(|planned| planned.fault.harms_disk());
-        if seed.is_multiple_of(3) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
-            // Authorization of the operator's requests is not under test.
-            setup.deployment.set("skipACL=yes");
-            setup.transfer_percent = 3;
+        for planned in &plan.faults {
+            if let Fault::Damage { node, .. } = planned.fault {
+                setup.damaged |= 1 << node;
+            }
         }
+        setup.may_fail = plan.faults.iter().any(|planned| planned.fault.harms_disk());
+        self.draw_features(&mut Random::new(!seed), &mut setup, nodes);
         if self.profile == Profile::Wipes {
             let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
             let verdict = world.run(&mut LineageChecker::new(servers), BOUND);
@@ -346,8 +349,11 @@ pub(super) fn check_end(world: &World<Process>, judge: &mut EnsembleChecker, ser
     judge.checks().finish()
 }
 
-/// Returns a tree's contents: its sessions and ephemerals for the checks, and every znode as text.
-fn tree_contents(member: NodeId, tree: &Tree) -> (CheckEvent, BTreeMap<String, String>) {
+/// A znode's metadata as text, and its data.
+type Znode = (String, Option<Vec<u8>>);
+
+/// Returns a tree's contents: its sessions and ephemerals for the checks, and every znode.
+fn tree_contents(member: NodeId, tree: &Tree) -> (CheckEvent, BTreeMap<String, Znode>) {
     let mut sessions: Vec<Session> = tree.sessions().map(|(session, _)| session.to_i64() as u64).collect();
     sessions.sort_unstable();
     let mut ephemerals: Vec<(Path, Session)> = Vec::new();
@@ -364,7 +370,7 @@ fn tree_contents(member: NodeId, tree: &Tree) -> (CheckEvent, BTreeMap<String, S
         waiting.extend(node.children().map(|child| format!("{base}/{child}")));
         // Each member writes the config znode itself, with its own timestamps.
         let stat = (path != "/zookeeper/config").then(|| node.stat());
-        znodes.insert(path, format!("{stat:?} {data:x?} {:?}", node.acl()));
+        znodes.insert(path, (format!("{stat:?} {:?}", node.acl()), data));
     }
     (CheckEvent::Inventory { member, zxid: tree.last_zxid().to_u64(), sessions, ephemerals }, znodes)
 }

@@ -2,6 +2,7 @@
 
 use std::hash::Hasher;
 
+use tree::request::CreateKind;
 use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 
 use super::frames;
@@ -10,15 +11,19 @@ use super::write_ids::WriteIds;
 use crate::check::{self, Change, Path, WriteId};
 use crate::trace::Fingerprint;
 
-/// Summarises a transaction for the checks. `tree` is the digest of the tree after it.
+/// Summarises a transaction for the checks. `tree` is the digest of the tree after it. Without `write_ids`, the summary
+/// has no write and no change.
 ///
 /// # Errors
 /// If no simulated client could have requested the transaction.
-pub fn summarize(txn: &Txn, tree: u64, write_ids: &WriteIds) -> Result<check::Txn, String> {
+pub fn summarize(txn: &Txn, tree: u64, write_ids: Option<&WriteIds>) -> Result<check::Txn, String> {
     let mut bytes = Vec::new();
     codec::txn::encode(txn, &mut bytes);
     let mut payload = Fingerprint::default();
     payload.write(&bytes);
+    let opaque =
+        check::Txn { zxid: txn.zxid.to_u64(), payload: payload.finish(), tree, write: None, change: Change::Nothing };
+    let Some(write_ids) = write_ids else { return Ok(opaque) };
     let session = txn.session.to_i64() as u64;
     let is_begin = matches!(txn.op, TxnOp::CreateSession { .. });
     let cxid = txn.cxid.to_i32();
@@ -26,7 +31,7 @@ pub fn summarize(txn: &Txn, tree: u64, write_ids: &WriteIds) -> Result<check::Tx
     let change = change(txn, write)?;
     // A rejected request is exempt from session order, because it may come from a connection that has lost the session.
     let write = write.filter(|_| change != Change::Nothing);
-    Ok(check::Txn { zxid: txn.zxid.to_u64(), payload: payload.finish(), tree, write, change })
+    Ok(check::Txn { write, change, ..opaque })
 }
 
 fn change(txn: &Txn, write: Option<WriteId>) -> Result<Change, String> {
@@ -38,6 +43,10 @@ fn change(txn: &Txn, write: Option<WriteId>) -> Result<Change, String> {
         TxnOp::Reconfig(_) => Change::Members,
         TxnOp::CreateSession { .. } => Change::SessionBegins(session),
         TxnOp::CloseSession { .. } => Change::SessionEnds(session),
+        TxnOp::Create(CreateTxn { kind: CreateKind::Container | CreateKind::Ttl, path, data, .. }) => {
+            Change::CreateTransient { path: written(path, data.as_deref(), write)? }
+        }
+        TxnOp::DeleteContainer { path } => Change::Reap { path: known(path)? },
         TxnOp::Create(CreateTxn { path, data, ephemeral, .. }) => {
             let path = written(path, data.as_deref(), write)?;
             Change::Set { path, owner: ephemeral.then_some(session) }

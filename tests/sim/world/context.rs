@@ -4,6 +4,7 @@ use support::random::Random;
 
 use super::{Node, NodeId};
 use crate::disk::SimDisk;
+use crate::faults::Remedy;
 use crate::schedule::Micros;
 use crate::stream::{StreamId, Streams};
 
@@ -32,6 +33,7 @@ pub struct Context<'a, N: Node> {
     pub(super) disk: &'a SimDisk,
     pub(super) streams: &'a Streams,
     pub(super) outputs: &'a mut Vec<Output<N>>,
+    pub(super) remedy: &'a mut Option<Remedy>,
     pub(super) wants_notes: bool,
     pub(super) is_quiet: bool,
     /// The number of connections dialed in this turn.
@@ -62,6 +64,11 @@ impl<N: Node> Context<'_, N> {
     /// Returns this machine's disk. Await its operations in tasks, and run the tasks on `Event::Disk`.
     pub fn disk(&self) -> &SimDisk {
         self.disk
+    }
+
+    /// Returns what the operator does on this machine before its server starts, once after each disaster.
+    pub fn take_remedy(&mut self) -> Option<Remedy> {
+        self.remedy.take()
     }
 
     /// Sets a timer that fires after `delay` on this machine's monotonic clock, unless the process ends first.

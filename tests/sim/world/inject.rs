@@ -8,7 +8,7 @@ use support::random::Random;
 
 use super::{CheckerInput, Machine, Node, NodeId, World};
 use crate::disk::SimDisk;
-use crate::faults::{Crash, CrashPoint, Fault};
+use crate::faults::{Crash, CrashPoint, Fault, Remedy};
 use crate::schedule::SECOND;
 use crate::trace::Detail;
 
@@ -21,6 +21,16 @@ impl<N: Node> Machine<N> {
         let slowness = self.disk.slowness();
         self.disk = SimDisk::new(mem, Random::new(random.bits()));
         self.disk.set_slowness(slowness);
+    }
+
+    /// Calls `change` with the machine's files.
+    pub(super) fn change_files<T>(&mut self, random: &mut Random, change: impl FnOnce(&MemDisk) -> T) -> T {
+        let result = change(self.disk.mem());
+        if self.node.is_none() {
+            // Otherwise a power failure would restore the files, like a change that was never synced.
+            self.replace_disk(self.disk.mem().copy(), random);
+        }
+        result
     }
 }
 
@@ -39,14 +49,10 @@ impl<N: Node> World<N> {
             }
             Fault::Stop { node } => self.tell_process(node, &fault, true),
             Fault::Damage { node, damage } => {
-                let slot = &mut self.machines[node];
-                let files = damage.apply(slot.disk.mem());
-                if slot.node.is_none() {
-                    // Otherwise a power failure would restore the files, like a change that was never synced.
-                    slot.replace_disk(slot.disk.mem().copy(), &mut self.random);
-                }
+                let files = self.machines[node].change_files(&mut self.random, |disk| damage.apply(disk));
                 self.trace.note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
             }
+            Fault::Disaster { servers, remedy } => (0..servers).for_each(|node| self.strike(node, remedy)),
             Fault::OneWay { from, to } => self.network.cut(from, to),
             Fault::Partition { one, other } => {
                 self.network.cut(one, other);
@@ -84,6 +90,12 @@ impl<N: Node> World<N> {
                 faults.remove(faults.iter().position(|active| *active == fault).expect("the fault has begun"));
                 self.tell_process(node, &fault, false);
             }
+            Fault::Disaster { servers, remedy } => {
+                for node in (0..servers).filter(|node| !remedy.runs_on(*node)) {
+                    self.machines[node].down -= 1;
+                    self.boot(node);
+                }
+            }
             Fault::OneWay { from, to } => self.network.heal(from, to),
             Fault::Partition { one, other } => {
                 self.network.heal(one, other);
@@ -113,6 +125,17 @@ impl<N: Node> World<N> {
         self.in_context(node, |process, _, context| {
             process.iter_mut().for_each(|it| it.on_fault(fault, begins, context))
         });
+    }
+
+    /// Applies a disaster to one server. It starts again at once if the operator runs a command on it.
+    fn strike(&mut self, node: NodeId, remedy: Remedy) {
+        self.crash(node, if remedy == (Remedy::Recover { survivor: node }) { Crash::Power } else { Crash::Wiped });
+        if remedy.runs_on(node) {
+            self.machines[node].remedy = Some(remedy);
+            self.boot(node);
+        } else {
+            self.machines[node].down += 1;
+        }
     }
 
     fn plan_crash(&mut self, index: usize, node: NodeId, when: CrashPoint) {

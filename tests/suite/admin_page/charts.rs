@@ -7,10 +7,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 use support::browser::Browser;
 use support::client::Session;
+use support::http::get;
 use support::server::Settings;
 
 use super::{LIMIT, open, prepare_three, start_one, wait_for_headline};
-use crate::admin::get;
 
 /// Returns the data that the page polls.
 pub(super) fn status(page: SocketAddr) -> Value {

@@ -1,11 +1,11 @@
 //! Every argument and option takes effect or is refused, and every command has JSON output.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use support::client::Session;
 use support::command::run;
+use support::needs;
 use support::server::Settings;
 
 use super::{LIMIT, fill, refused, run_cli, run_with_input, stdout_of};
@@ -143,7 +143,8 @@ fn no_stored_escape_sequence_reaches_a_terminal() {
     for option in ["", "--json"] {
         let (program, here) = (binary(), server.connect_string());
         let line = format!("{} cli --server {here} {option} < {}", program.display(), script.display());
-        let screen = run(Command::new("script").args(["-qec", &line, "/dev/null"]), LIMIT).expect_success("cli").stdout;
+        let screen =
+            run(needs::program("script").args(["-qec", &line, "/dev/null"]), LIMIT).expect_success("cli").stdout;
         assert!(screen.matches("0;title").count() >= 7, "{screen:?}");
         assert!(!screen.contains("\x1b]") && !screen.contains(['\x07', '\u{9b}']), "{screen:?}");
     }

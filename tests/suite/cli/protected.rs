@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use support::client::Session;
 use support::command::Finished;
 use support::server::{Server, Settings};
+use support::wait::until;
 
 use super::scripts::{spawn, terminate};
 use super::{cli, refused, run_cli, run_with_input, stdout_of};
-use crate::reaping::until;
 use crate::start;
 
 const BOB: &str = "digest:bob:pw";

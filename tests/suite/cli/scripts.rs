@@ -7,9 +7,9 @@ use std::process::{Child, Command, Stdio};
 use support::client::Session;
 use support::command::{run, run_with_stdin};
 use support::server::Settings;
+use support::wait::until;
 
 use super::{LIMIT, cli, refused, run_cli, run_with_input, stdout_of};
-use crate::reaping::until;
 use crate::start;
 
 /// A Latin-1 byte used to end a script with exit code 0, and a no-break space cut a value.

@@ -6,10 +6,10 @@ use std::process::{Child, Stdio};
 
 use support::peers;
 use support::transcript::Transcript;
+use support::wait::until;
 
 use super::{Dev, Row, signal};
 use crate::commands::{binary, ringkeeper};
-use crate::reaping::until;
 
 const PAGE: &str = include_str!("../../../docs/getting-started/tutorial.md");
 const PROGRAM: &str = include_str!("../../../docs/examples/worker.py");
@@ -99,7 +99,7 @@ fn the_tutorial_works() {
 
     // Step 5 opens the web page.
     let address = rows[1].page.trim_start_matches("http://").trim_end_matches('/');
-    let (status, page) = crate::admin::get(address.parse().expect("it is an address"), "/");
+    let (status, page) = support::http::get(address.parse().expect("it is an address"), "/");
     assert!(status == 200 && page.contains(">Tree<"), "{page}");
 
     // Step 6 kills the program's own member.

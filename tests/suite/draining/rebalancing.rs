@@ -8,10 +8,10 @@ use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
 use support::random::Random;
 use support::server::Kind;
+use support::wait::until;
 
 use super::{assert_fails, busy_session, count_open, ensemble_of, gauge, is_open, proxy_connection, three};
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 use crate::under_test;
 
 /// Sessions whose clients reconnect to a random member, which may be the one that they came from.

@@ -78,7 +78,7 @@ fn a_standalone_server_stops_instead_of_writing_a_corrupt_snapshot() {
     assert!(has_stopped, "{}", server.log());
     server.wait_for_log(CORRUPTED);
     let mut status = None;
-    crate::reaping::until("it exits", || {
+    support::wait::until("it exits", || {
         status = server.ended();
         status.is_some()
     });

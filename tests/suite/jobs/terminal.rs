@@ -5,8 +5,9 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use support::server::{Server, Settings};
+use support::wait;
 
-use super::{Holder, JobDir, assert_ended, delete_children, state, wait_for};
+use super::{Holder, JobDir, assert_ended, delete_children, state};
 use crate::start;
 
 /// script(1) provides the terminal: its standard input is the keyboard, and its output is the screen.
@@ -40,7 +41,7 @@ impl Terminal {
     }
 
     fn expect(&self, text: &str) {
-        wait_for(text, || self.screen().contains(text).then_some(()));
+        wait::value(text, || self.screen().contains(text).then_some(()));
     }
 }
 
@@ -64,7 +65,7 @@ fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
     let pid = terminal.place.pid("job");
     terminal.press("\x1a");
     terminal.expect("Stopped");
-    wait_for("the job to stop", || (state(pid) == Some('T')).then_some(()));
+    wait::value("the job to stop", || (state(pid) == Some('T')).then_some(()));
     terminal.press("fg; echo code=$?\nmore\n");
     terminal.expect("got-more");
     terminal.expect("code=0");

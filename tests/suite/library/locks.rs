@@ -9,10 +9,10 @@ use recipe::semaphore::Layout;
 use recipe::{Lock, Mode, Semaphore};
 use support::client::Session;
 use support::server::Settings;
+use support::wait::until;
 
 use super::{config, connect};
 use crate::backup::zxid;
-use crate::reaping::until;
 use crate::start;
 
 fn lock(client: &Client) -> Lock {

@@ -69,7 +69,7 @@ fn the_proxy_survives_running_out_of_descriptors() {
     let pid = Pid::from_raw(proxy.process_id().cast_signed());
     let before = prlimit(pid, Resource::Nofile, Rlimit { current: Some(3), ..getrlimit(Resource::Nofile) });
     let waiting = Connection::open(proxy.address());
-    crate::reaping::until("accept fails", || proxy.log().contains("cannot accept connections"));
+    support::wait::until("accept fails", || proxy.log().contains("cannot accept connections"));
     session.sync();
     prlimit(pid, Resource::Nofile, before.expect("the process is ours")).expect("the hard limit is unchanged");
     Session::handshake_on(waiting, &Handshake::default()).expect("a session").sync();
@@ -185,7 +185,7 @@ fn the_metrics_port_recovers_from_too_many_connections() {
     let descriptors = || fs::read_dir(format!("/proc/{}/fd", proxy.process_id())).expect("it runs").count();
     let before = descriptors();
     let idle: Vec<_> = (0..100).map(|_| TcpStream::connect(proxy.metrics_address()).expect("it listens")).collect();
-    crate::reaping::until("the port is full", || descriptors() >= before + 60);
+    support::wait::until("the port is full", || descriptors() >= before + 60);
     Session::open(proxy.address()).sync();
     assert!(descriptors() <= before + 70);
     drop(idle);

@@ -9,12 +9,12 @@ use support::client::{Received, Session};
 use support::ensemble::{Ensemble, Settings};
 use support::proxy::Proxy;
 use support::server::{Kind, free_address};
+use support::wait::until;
 use support::wire::{Reader, Stat, Writer, code, opcode};
 
 use super::cluster::{Cluster, forward};
 use super::{ALL_PERMISSIONS, PERSISTENT_RECURSIVE, SEQUENTIAL, authenticate, create_private};
 use crate::commands::binary;
-use crate::reaping::until;
 use crate::under_test;
 
 /// The length of a value that stands out in a socket's queue, and still fits into its buffer.

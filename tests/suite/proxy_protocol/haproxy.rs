@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use support::ensemble::{Ensemble, Settings};
 use support::haproxy::Haproxy;
 use support::server::free_address;
+use support::wait::until;
 use support::wire::{Writer, code, opcode};
 
 use super::{Client, connect};
-use crate::reaping::until;
 use crate::under_test;
 
 /// The `maxClientCnxns` of each member.

@@ -97,7 +97,7 @@ fn a_signal_ends_a_command_whose_output_is_not_read() {
     let mut subscriber = command.stdout(Stdio::piped()).spawn().unwrap();
     subscriber.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     kill_process(Pid::from_child(&subscriber), Signal::TERM).unwrap();
-    super::wait_until("it has ended", || subscriber.try_wait().unwrap().is_some());
+    super::until("it has ended", || subscriber.try_wait().unwrap().is_some());
     assert_eq!(subscriber.wait().unwrap().code(), Some(143));
 }
 

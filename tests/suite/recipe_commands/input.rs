@@ -3,7 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{Scripts, wait_until};
+use support::wait::until;
+
+use super::Scripts;
 
 /// Regression: the input was read while the session waited to connect, so the wait was reported as a dead ensemble.
 #[test]
@@ -78,7 +80,7 @@ fn values_are_read_from_files_as_editors_save_them() {
     scripts.expect("$RK queue push /q --file typo", 1, "cannot read typo");
     let _member = scripts.spawn("member", "group join /g --as m --data-file text");
     let _instance = scripts.spawn("instance", "discover register /s --payload-file json");
-    wait_until("the member", || scripts.stdout("$RK group list /g") == "m\tc\n");
-    wait_until("the instance", || scripts.stdout("$RK discover list /s --json").contains(r#""payload":[1]"#));
+    until("the member", || scripts.stdout("$RK group list /g") == "m\tc\n");
+    until("the instance", || scripts.stdout("$RK discover list /s --json").contains(r#""payload":[1]"#));
     scripts.expect("$RK discover register /s --payload-file text", 1, "line 1");
 }

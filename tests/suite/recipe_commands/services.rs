@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use super::{Scripts, wait_until};
+use support::wait::until;
+
+use super::Scripts;
 
 /// A check that hangs, with a child, an orphan, and a process in another session. Each appends its id to `pids`.
 const HANGING: &str = "hang() { $1 sh -c 'echo $$ >> pids; exec sleep 600'; }; hang & (hang &); hang setsid & hang";
@@ -18,11 +20,11 @@ fn a_hanging_check_is_killed_with_all_its_processes() {
     fs::write(scripts.directory.path().join("check"), HANGING).unwrap();
     let register = scripts.spawn("register", "discover register /s --check 'sh check' --every 500ms");
     scripts.wait_for_text("register.err", "did not finish within 500ms");
-    wait_until("two rounds", || scripts.read("pids").lines().count() >= 8);
+    until("two rounds", || scripts.read("pids").lines().count() >= 8);
     let pids = scripts.read("pids");
-    wait_until("the end of the earlier checks", || !pids.lines().any(exists));
+    until("the end of the earlier checks", || !pids.lines().any(exists));
     drop(register);
-    wait_until("the end of the last check", || !scripts.read("pids").lines().any(exists));
+    until("the end of the last check", || !scripts.read("pids").lines().any(exists));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Members that restart with their first zoo.cfg use the member list that is stored with their data.
 //!
 //! They used to take the configured list as the committed one. A minority could then elect a second leader, and a
-//! majority could fail to elect any.
+//! majority could fail to elect any. `tests/sim/scenario` has more cases.
 
 use std::fs;
 use std::path::PathBuf;
@@ -124,7 +124,9 @@ fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
     assert!(members.iter().all(|index| ensemble.mode(*index).is_none()), "a minority serves\n{}", ensemble.logs());
 }
 
-fn a_minority_elects_no_leader(stale: Stale) {
+#[test]
+fn a_minority_with_read_only_files_elects_no_leader() {
+    let stale = Stale::ReadOnly;
     let mut ensemble = grown(stale);
     let (minority, majority) = log_a_removal_on_a_minority(&mut ensemble);
     assert_no_leader(&mut ensemble, stale, &minority);
@@ -139,34 +141,6 @@ fn a_minority_elects_no_leader(stale: Stale) {
     kill_all(&mut ensemble);
     restart(&mut ensemble, stale, &[minority[0], 3, 4]);
     assert_eq!(served_list(&ensemble, minority[0]).len(), 5);
-}
-
-#[test]
-fn a_minority_with_generated_files_elects_no_leader() {
-    a_minority_elects_no_leader(Stale::Generated);
-}
-
-#[test]
-fn a_minority_with_read_only_files_elects_no_leader() {
-    a_minority_elects_no_leader(Stale::ReadOnly);
-}
-
-fn a_majority_serves(stale: Stale) {
-    let mut ensemble = grown(stale);
-    kill_all(&mut ensemble);
-    restart(&mut ensemble, stale, &[2, 3, 4]);
-    ensemble.session(2).create("/later", b"", 0).expect("it serves");
-    assert_eq!(served_list(&ensemble, 2).len(), 5);
-}
-
-#[test]
-fn a_majority_with_generated_files_serves() {
-    a_majority_serves(Stale::Generated);
-}
-
-#[test]
-fn a_majority_with_read_only_files_serves() {
-    a_majority_serves(Stale::ReadOnly);
 }
 
 /// An earlier release stores no list, and leaves an existing one as it is.
@@ -196,22 +170,6 @@ fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
     }
 }
 
-/// Regression: after an upgrade, members also required a quorum of the list before the last one, long after that had committed.
-#[test]
-fn a_list_that_a_later_epoch_follows_is_committed() {
-    let mut ensemble = grown(Stale::Generated);
-    kill_all(&mut ensemble);
-    restart(&mut ensemble, Stale::Generated, &[2, 3, 4]);
-    for index in [2, 3, 4] {
-        ensemble.session(index).close();
-    }
-    for index in [2, 3, 4] {
-        ensemble.terminate(index);
-        fs::remove_file(stored_list(&ensemble, index)).expect("the file is ours");
-    }
-    restart(&mut ensemble, Stale::Generated, &[2, 3, 4]);
-}
-
 #[test]
 fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
     let mut ensemble = grown(Stale::Generated);
@@ -234,20 +192,6 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
     // The error gives this advice.
     fs::copy(stored_list(&ensemble, 2), stored_list(&ensemble, 4)).expect("it is ours");
     restart(&mut ensemble, Stale::Generated, &[4]);
-}
-
-#[test]
-fn a_damaged_member_keeps_the_list_through_healing() {
-    let mut ensemble = grown(Stale::Generated);
-    kill_all(&mut ensemble);
-    let log = segment(&ensemble, 0).with_file_name("");
-    fs::remove_dir_all(&log).and_then(|()| fs::create_dir(&log)).expect("it is ours");
-    assert_no_leader(&mut ensemble, Stale::Generated, &[0]);
-    assert_eq!(count_in(stored_list(&ensemble, 0), "server.5="), 2);
-    restart(&mut ensemble, Stale::Generated, &[2, 3, 4]);
-    ensemble.member(0).wait_for_log("healed: ");
-    kill_all(&mut ensemble);
-    restart(&mut ensemble, Stale::Generated, &[0, 3, 4]);
 }
 
 /// Neither the file nor the last list in the log has the two new members.

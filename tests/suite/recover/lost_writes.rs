@@ -6,16 +6,16 @@ use std::net::SocketAddr;
 
 use support::client::{Handshake, Session};
 use support::ensemble::Ensemble;
+use support::http::{get_as, post};
 use support::proxy::Proxy;
 use support::server::{self, Kind, Server, free_address};
+use support::wait::until;
 use support::wire::{Writer, code, opcode};
 use tempfile::TempDir;
 
 use super::{BINARY, recover, settings, spawn_until_looking, start, stop};
-use crate::admin::{get_as, post};
 use crate::backup::backup;
 use crate::commands::ringkeeper;
-use crate::reaping::until;
 
 const EPHEMERAL: i32 = 1;
 

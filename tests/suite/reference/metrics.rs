@@ -1,8 +1,6 @@
 //! Generates docs/reference/metrics.md from the server's tables, and checks it against a running ensemble.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 
 use ids::Sid;
 use regex::Regex;
@@ -10,7 +8,7 @@ use server::metrics::Metrics;
 use server::metrics::catalog::{self, Gauge};
 use server::metrics::families::{Family, Value, families};
 use server::serve::four_letter::host::process;
-use support::ensemble::{Ensemble, LIMIT, Settings};
+use support::ensemble::{Ensemble, Settings};
 use support::four_letter::ask;
 
 use super::{check_page, code, table};
@@ -80,7 +78,7 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
             ask(ensemble.address(index), "mntr").ok().filter(|text| text.starts_with("zk_"))
         });
         in_mntr.extend(mntr.lines().filter_map(|line| Some(line.split_once('\t')?.0.to_owned())));
-        let scraped = scrape(ensemble.admin_address(index));
+        let scraped = support::http::get(ensemble.admin_address(index), "/metrics").1;
         exported.extend(scraped.lines().filter_map(|line| Some(line.strip_prefix("# TYPE ")?.to_owned())));
     }
     assert!(exported.contains("znode_count gauge"), "/metrics returned {exported:?}");
@@ -100,16 +98,6 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
             gauge.name
         );
     }
-}
-
-/// Returns the HTTP response to a request for `/metrics`. HTTP/1.0 keeps the body free of chunk headers.
-fn scrape(address: SocketAddr) -> String {
-    let mut stream = TcpStream::connect(address).expect("the admin port is open");
-    stream.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
-    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).expect("the server reads");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("the server responds");
-    response
 }
 
 /// Returns all metrics, in the order of the page.

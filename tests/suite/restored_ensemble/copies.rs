@@ -9,10 +9,10 @@ use support::client::Session;
 use support::command::run;
 use support::ensemble::Ensemble;
 use support::server::{Server, Settings};
+use support::wait::until;
 
 use super::{Tripwire, configured, expect_exit, has, ours, reconfigurable, remove_data, settings};
 use crate::commands::{binary, ringkeeper};
-use crate::reaping::until;
 use crate::under_test;
 
 /// How long a command may take. Only a hang comes close to it.

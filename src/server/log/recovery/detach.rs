@@ -67,7 +67,7 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         return Err(RunError::DataDirectory(advice.on(&misfit).into()));
     }
     let went_on = Some(last.max(known.skip_to));
-    import::write(&import::begin(config)?, config, &mut tree, epochs, went_on).await?;
+    import::write(&OsDisk::new(), &import::begin(config)?, config, &mut tree, epochs, went_on).await?;
     restored::keep_replaced(&paths)?;
     restored::commit(config)?;
     Ok(Detached { last, nodes: tree.node_count(), replaced: restored::replaced(&paths.base) })

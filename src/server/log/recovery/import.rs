@@ -72,7 +72,7 @@ pub async fn prepare(
             return Err(RunError::Recovery(format!("{}: {problem}. Nothing was changed", path.display()).into()));
         }
     };
-    write(&unfinished, config, &mut found.tree, found.epochs, found.went_on).await?;
+    write(&OsDisk::new(), &unfinished, config, &mut found.tree, found.epochs, found.went_on).await?;
     Ok(found)
 }
 
@@ -92,14 +92,17 @@ fn cannot(doing: &str, paths: &DataPaths, error: &io::Error) -> RunError {
 }
 
 /// Writes a server's state to `paths`. `epochs` and `went_on` are as in [`ImportedState`].
-pub(super) async fn write(
+///
+/// # Errors
+/// If the state cannot be written.
+pub async fn write(
+    disk: &impl Disk,
     paths: &DataPaths,
     config: &Config,
     tree: &mut Tree,
     [accepted, current]: [Epoch; 2],
     went_on: Option<Zxid>,
 ) -> Result<(), RunError> {
-    let disk = &OsDisk::new();
     if went_on.is_some() || config.membership.is_none() {
         copy::clear_members(tree);
     } else if let Some(members) = copy::other_members(config, tree) {
@@ -143,7 +146,7 @@ fn restored_epochs(tree: &Tree, used: Epoch) -> Epochs {
     Epochs::restored(tree.last_zxid(), crc32fast::hash(state.as_flattened()), used)
 }
 
-async fn write_snapshot(disk: &OsDisk, paths: &DataPaths, tree: &mut Tree) -> Result<(), RunError> {
+async fn write_snapshot(disk: &impl Disk, paths: &DataPaths, tree: &mut Tree) -> Result<(), RunError> {
     let refused = |error: SnapshotError| match error {
         SnapshotError::NoSpace { .. } => {
             RunError::DataDirectory(format!("{error}, and run the same command again").into())

@@ -6,7 +6,7 @@
 use config::{Config, Membership};
 use ids::Zxid;
 use output::cause::with_cause;
-use storage::{DirLock, OsDisk};
+use storage::DirLock;
 use zab::electorate::Electorate;
 use zab::outbox::Epochs;
 
@@ -15,41 +15,41 @@ use super::data_paths::DataPaths;
 use super::dir_check::{self, DirCheck, DirMismatch};
 use super::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
 use crate::error::RunError;
-use crate::host::OsHost;
+use crate::host::Host;
 use crate::log::member_store::MemberStore;
 use crate::member_list;
 use crate::replica::member::config_in_tree;
 
 /// The data of a stopped member. The member cannot start while this value exists.
-pub struct Survivor {
+pub struct Survivor<H: Host> {
     /// Its last transaction.
     pub last: Zxid,
     /// Its number of znodes.
     pub nodes: usize,
     /// The member lists with which it would start.
     pub electorate: Electorate,
-    store: MemberStore<OsDisk>,
+    store: MemberStore<H::Disk>,
     _locks: Vec<DirLock>,
 }
 
-impl Survivor {
+impl<H: Host> Survivor<H> {
     /// Locks and loads the data of the member with this configuration.
     ///
     /// # Errors
     /// The member is running, has no data, or could not start with its data.
-    pub async fn open(config: &Config, membership: &Membership) -> Result<Survivor, RunError> {
-        let (disk, paths) = (OsDisk::new(), DataPaths::new(config));
+    pub async fn open(config: &Config, membership: &Membership) -> Result<Self, RunError> {
+        let (disk, paths) = (H::disk(), DataPaths::new(config));
         // Check before locking too, because locking creates files.
         if check_directories(&disk, config, &paths).await?.is_new {
             return Err(no_data(config));
         }
-        let locks = lock(&paths, config)?;
+        let locks = if H::NEEDS_LOCKS { lock(&paths, config)? } else { Vec::new() };
         let DirCheck { paths, kept, .. } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
         if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
             return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
         }
-        let opened = open_unchanged::<OsHost>(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
+        let opened = open_unchanged::<H>(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
         let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
         if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
             return Err(no_data(config));

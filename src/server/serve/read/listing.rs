@@ -38,7 +38,7 @@ const STEP_UNITS: u64 = 128;
 
 /// Returns whether a node's children are listed in slices.
 pub(in crate::serve) fn is_long(node: &NodeRef<'_>) -> bool {
-    node.child_count() >= CHILDREN_MIN
+    node.child_count() >= work::slice_len(CHILDREN_MIN)
 }
 
 impl Frontend {
@@ -115,7 +115,7 @@ impl Frontend {
             return self.step_multi_read(id);
         };
         let PendingListing { id, encoded, names_len, .. } = &mut **listing;
-        let goes_on = tree.borrow_mut().listing_step(*id, SLICE_NAMES, |name| {
+        let goes_on = tree.borrow_mut().listing_step(*id, work::slice_len(SLICE_NAMES), |name| {
             *names_len += name.len();
             encoded.writer().string(Some(name));
         });

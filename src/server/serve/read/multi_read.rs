@@ -34,6 +34,7 @@ use crate::serve::Frontend;
 use crate::serve::connection::RequestContext;
 use crate::serve::queue::{Entry, Wait};
 use crate::task::clock::Now;
+use crate::task::work::slice_len;
 
 /// Replies larger than this are rejected. A 1 MiB request could otherwise ask for gigabytes.
 const ANSWER_MAX_BYTES: usize = 64 << 20;
@@ -51,7 +52,7 @@ const NAME_BYTES: usize = 32;
 /// Estimates whether the reply to the multiRead in `body` needs more than one slice.
 pub(in crate::serve) fn is_long(tree: &Tree, body: &[u8]) -> bool {
     let (mut reader, mut reply_bytes) = (Reader::new(body), 0);
-    for _ in 0..SLICE_READS {
+    for _ in 0..slice_len(SLICE_READS) {
         let Ok(Some(op)) = MultiReadOp::next(&mut reader) else { return false };
         if reply_bytes >= SLICE_BYTES {
             break;
@@ -111,7 +112,7 @@ impl TreeView<'_> {
         traffic: &mut Namespaces,
     ) -> Result<Option<usize>, Code> {
         let mut reader = Reader::new(body);
-        for count in 0..SLICE_READS {
+        for count in 0..slice_len(SLICE_READS) {
             let Some(op) = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)? else {
                 encode_multi_end(&mut out.writer());
                 return Ok(None);
@@ -121,7 +122,7 @@ impl TreeView<'_> {
             }
             self.answer(&op, out, Some(traffic));
         }
-        Ok(Some(SLICE_READS))
+        Ok(Some(slice_len(SLICE_READS)))
     }
 
     /// Returns whether all nodes still have the fingerprints in `seen`.
@@ -221,7 +222,7 @@ impl Frontend {
         let sight = TreeView { tree: &tree, schemes: &settings.schemes, who: &pending.identities };
         let is_last_attempt = pending.attempts == ATTEMPTS_MAX;
         let (mut reads, start) = (0, pending.answer.len_bytes());
-        while is_last_attempt || (reads < SLICE_READS && pending.answer.len_bytes() - start < SLICE_BYTES) {
+        while is_last_attempt || (reads < slice_len(SLICE_READS) && pending.answer.len_bytes() - start < SLICE_BYTES) {
             let mut reader = Reader::new(&pending.body[pending.read_bytes..]);
             let op = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)?;
             let Some(op) = op else {

@@ -17,7 +17,7 @@ use super::{Machine, Output, current, with_current};
 use crate::ensemble::{address_of, node_at};
 use crate::network::NodeId;
 use crate::schedule::Micros;
-use crate::stream::CloseCause;
+use crate::stream::{CloseCause, StreamId};
 
 /// The lowest port of the side that connects. The sockets of a run use the ports above it in turn.
 const DYNAMIC_PORT_MIN: u16 = 32_768;
@@ -62,6 +62,7 @@ struct Socket {
     received: VecDeque<u8>,
     /// The bytes that were written and have not arrived.
     unsent_len: usize,
+    resets_on_drop: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -88,11 +89,10 @@ impl Sockets {
         Sockets { node, send_buffer_len, last_id: 0, streams: BTreeMap::new(), listeners: BTreeMap::new() }
     }
 
-    /// Queues a connection that has arrived at `port`. `number` tells it from the others of that node. Returns `None` if
-    /// the process does not listen there any more.
-    pub fn on_accepted(&mut self, from: NodeId, number: u64, port: u16) -> Option<SocketId> {
+    /// Queues a connection that has arrived at `port`. Returns `None` if the process does not listen there any more.
+    pub fn on_accepted(&mut self, from: NodeId, stream: StreamId, port: u16) -> Option<SocketId> {
         self.listeners.get(&port)?;
-        let id = self.add(port, SocketAddr::new(address_of(from), dynamic_port(number)), State::Open);
+        let id = self.add(port, SocketAddr::new(address_of(from), dynamic_port(stream.0)), State::Open);
         let backlog = self.listeners.get_mut(&port)?;
         backlog.sockets.push_back(id);
         backlog.waker.take().into_iter().for_each(Waker::wake);
@@ -127,11 +127,24 @@ impl Sockets {
     fn add(&mut self, port: u16, peer: SocketAddr, state: State) -> SocketId {
         self.last_id += 1;
         let (id, local) = (SocketId(self.last_id), SocketAddr::new(address_of(self.node), port));
-        let socket =
-            Socket { local, peer, state, received: VecDeque::new(), unsent_len: 0, reader: None, writer: None };
+        let socket = Socket {
+            local,
+            peer,
+            state,
+            received: VecDeque::new(),
+            unsent_len: 0,
+            resets_on_drop: false,
+            reader: None,
+            writer: None,
+        };
         self.streams.insert(id, socket);
         id
     }
+}
+
+/// Returns the connection that was accepted from `peer`.
+pub fn stream_from(peer: SocketAddr) -> StreamId {
+    StreamId((peer.port() - DYNAMIC_PORT_MIN).into())
 }
 
 fn dynamic_port(number: u64) -> u16 {
@@ -262,6 +275,14 @@ impl SimulatedStream for Stream {
         });
     }
 
+    fn reset_on_drop(&self) {
+        self.with(|socket, _, _| socket.resets_on_drop = true);
+    }
+
+    fn has_peer_closed(&self) -> bool {
+        self.with(|socket, _, _| matches!(socket.state, State::Ended(_)))
+    }
+
     fn local_addr(&self) -> SocketAddr {
         self.with(|socket, _, _| socket.local)
     }
@@ -276,8 +297,9 @@ impl Drop for Stream {
     fn drop(&mut self) {
         with_current(|machine| {
             let socket = machine.sockets.borrow_mut().streams.remove(&self.0);
-            let is_graceful =
-                socket.is_some_and(|socket| socket.state != State::Connecting && socket.received.is_empty());
+            let is_graceful = socket.is_some_and(|socket| {
+                socket.state != State::Connecting && socket.received.is_empty() && !socket.resets_on_drop
+            });
             machine.output(Output::Socket(if is_graceful { SocketOp::Close(self.0) } else { SocketOp::Abort(self.0) }));
         });
     }

@@ -33,6 +33,8 @@ pub struct Threads {
     pools: BTreeMap<&'static str, VecDeque<Call>>,
     /// The roles whose executors do not run, once for each fault.
     stalled: Vec<&'static str>,
+    /// The executors that can take the next step. It is a field only to reuse its memory.
+    ready: Vec<usize>,
 }
 
 struct Thread {
@@ -40,6 +42,8 @@ struct Thread {
     executor: SimulatedExecutor,
     /// The time at which its last step ended.
     clock: Micros,
+    /// Its earliest timer. Only its own steps change that.
+    deadline: Option<Micros>,
 }
 
 struct Call {
@@ -53,7 +57,7 @@ impl Thread {
         if stalled.iter().any(|role| self.name.contains(role)) {
             return None;
         }
-        let wanted = if self.executor.is_woken() { 0 } else { micros_of(self.executor.next_deadline()?) };
+        let wanted = if self.executor.is_woken() { 0 } else { self.deadline? };
         let free = self.clock.saturating_sub(LEAD_MAX);
         Some(if wanted <= self.clock { free } else { wanted })
     }
@@ -69,16 +73,21 @@ impl Threads {
                 (call.run)();
                 continue;
             }
-            let is_ready = |thread: &&mut Thread| thread.next_step(&self.stalled).is_some_and(|at| at <= now);
-            let mut ready: Vec<&mut Thread> = self.executors.iter_mut().filter(is_ready).collect();
-            if ready.is_empty() {
+            let is_ready = |index: &usize| self.executors[*index].next_step(&self.stalled).is_some_and(|at| at <= now);
+            self.ready.clear();
+            self.ready.extend((0..self.executors.len()).filter(is_ready));
+            if self.ready.is_empty() {
                 return self.next_wake_up(now);
             }
-            let thread = ready.swap_remove(machine.random_below(ready.len()));
+            let index = self.ready[machine.random_below(self.ready.len())];
+            let thread = &mut self.executors[index];
             machine.begin_step(thread.clock.max(now));
             thread.executor.step();
             thread.clock = machine.steady() + STEP_COST;
-            self.executors.retain(|thread| !thread.executor.has_ended());
+            thread.deadline = thread.executor.next_deadline().map(micros_of);
+            if thread.executor.has_ended() {
+                self.executors.remove(index);
+            }
         }
     }
 
@@ -95,7 +104,12 @@ impl Threads {
         for submitted in machine.submitted.take() {
             match submitted {
                 Submitted::Executor(name, main) => {
-                    self.executors.push(Thread { name, executor: SimulatedExecutor::new(main), clock: now });
+                    self.executors.push(Thread {
+                        name,
+                        executor: SimulatedExecutor::new(main),
+                        clock: now,
+                        deadline: None,
+                    });
                 }
                 Submitted::Call(pool, run) => {
                     let due = now + machine.random_below(CALL_DELAY_MAX) as Micros;

@@ -1,5 +1,5 @@
-//! Injected bugs of a proxy, which the checks must report. The proxy's core is unchanged: its driver alters the frames
-//! between the core and the members, or the inputs of the pool.
+//! Injected bugs of a proxy, which the checks must report. The proxy is unchanged: the network alters the frames
+//! between it and the members, or breaks its health connections.
 
 use proto::jute::{Record, decode, encode};
 use proto::opcode::OpCode;

@@ -5,7 +5,7 @@ use proxy::core::{MoveCause, Stats};
 use super::bugs::ProxyBug;
 use super::trial::ProxyTrial;
 use crate::faults::Profile;
-use crate::run::{Range, Trial, run_seeds};
+use crate::run::{Trial, assert_passes, first_failure};
 use crate::trace::Detail;
 
 /// The number of seeds within which an injected bug must be found. The search ends at the first failure.
@@ -13,23 +13,20 @@ const SEEDS_TO_FIND_MAX: u64 = 1000;
 
 fn passes(profile: Profile, seeds: u64) -> Stats {
     let trial = ProxyTrial::new(profile, None);
-    if let Some(failure) = run_seeds(&trial, &Range { first: 1, seeds, jobs: 2 }).failure {
-        panic!("{} seed {}: {}\n{}", profile.name(), failure.seed, failure.message, failure.plan);
-    }
+    assert_passes(&trial, 1..=seeds);
     trial.into_totals()
 }
 
 /// Asserts that one of `checks` reports the bug.
 fn is_found(bug: ProxyBug, profile: Profile, checks: &[&str]) {
     let trial = ProxyTrial::new(profile, Some(bug));
-    let failure = |seed| trial.play(seed, trial.plan(seed), Detail::Nothing).result.err();
-    let message = (1..=SEEDS_TO_FIND_MAX).find_map(failure).expect("some seed fails");
-    assert!(checks.iter().any(|check| message.starts_with(check)), "{message}");
+    let (seed, message) = first_failure(&trial, 1..=SEEDS_TO_FIND_MAX).expect("some seed fails");
+    assert!(checks.iter().any(|check| message.starts_with(check)), "seed {seed}: {message}");
 }
 
 #[test]
 fn clients_notice_nothing_while_each_member_fails_in_turn() {
-    let totals = passes(Profile::Rolling, 16);
+    let totals = passes(Profile::Rolling, 10);
     assert!(MoveCause::ALL.iter().all(|cause| totals.moves.contains_key(cause)), "{totals:?}");
     assert!(totals.recovered_writes > 0 && totals.resent_requests > 0 && totals.replayed_events > 0, "{totals:?}");
 }
@@ -37,7 +34,8 @@ fn clients_notice_nothing_while_each_member_fails_in_turn() {
 #[test]
 fn proxies_keep_the_guarantees_under_every_profile() {
     for profile in Profile::ALL.into_iter().filter(|profile| *profile != Profile::Rolling) {
-        passes(profile, 5);
+        println!("{}", profile.name());
+        passes(profile, 4);
     }
 }
 

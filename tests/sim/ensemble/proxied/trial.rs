@@ -3,12 +3,12 @@
 use std::sync::Mutex;
 
 use client::balance::POLICIES;
-use proxy::core::{Settings, Stats};
+use proxy::core::Stats;
 use support::random::Random;
 
-use super::ProxySetup;
 use super::bugs::ProxyBug;
 use super::checker::ProxyChecker;
+use super::{HEADER_PORT, ProxySetup};
 use crate::ensemble::checker::EnsembleChecker;
 use crate::ensemble::lineage::LineageChecker;
 use crate::ensemble::trial::{BOUND, EnsembleTrial, LEADER_BOUND, RunParams, check_end};
@@ -54,37 +54,47 @@ impl ProxyTrial {
         let mut params = self.ensemble.draw(random);
         let mut proxies = ProxySetup {
             nodes: params.nodes..params.nodes + PROXIES,
-            settings: Settings { policy: random.pick(&POLICIES).1, ..Settings::default() },
-            ring_bytes: RING_BYTES_MAX,
+            flags: vec![
+                format!("--policy={}", random.pick(&POLICIES).0),
+                format!("--threads={}", random.pick(&[1, 1, 2])),
+            ],
+            has_header_port: random.chance(50),
             direct_percent: 20,
             break_percent: 0,
             late_auth_percent: 0,
             bug: self.bug,
         };
-        let (setup, settings) = (&mut params.setup, &mut proxies.settings);
+        let (setup, flags, mut ring_bytes) = (&mut params.setup, &mut proxies.flags, RING_BYTES_MAX);
+        if proxies.has_header_port {
+            setup.deployment.set(&format!("ringkeeper.proxyProtocolPort={HEADER_PORT}"));
+            setup.deployment.set("ringkeeper.proxyProtocolSenders=10.0.0.0/24");
+        }
         if self.is_seamless() {
             // The shortest session timeout for which the default settings are made.
             setup.session_timeout_min_ms = 4000;
             setup.deployment.set("testingonly.initialZxid=0");
         } else {
             setup.session_timeout_min_ms = setup.session_timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
-            (settings.check_interval_ms, settings.check_timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
-            settings.pipelines_writes = random.chance(25) || self.bug == Some(ProxyBug::RepeatsReads);
-            proxies.ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
+            let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
+            flags.extend([format!("--check-interval-ms={interval_ms}"), format!("--check-timeout-ms={timeout_ms}")]);
+            if random.chance(25) || self.bug == Some(ProxyBug::RepeatsReads) {
+                flags.push("--pipeline-writes".to_owned());
+            }
+            ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
             proxies.break_percent = random.pick(&[0, 2, 10]);
             // A failure right after the reply to such an auth packet closes the connection.
             proxies.late_auth_percent = random.pick(&[0, 10, 40]);
         }
         // A move can take the session from a client that has just reconnected, so seamless runs have only one of the two.
         match self.ensemble.profile {
-            Profile::Calm => settings.moves_per_second = 0,
+            Profile::Calm => flags.push("--moves-per-second=0".to_owned()),
             Profile::Rolling => {
                 (setup.reconnect_percent, proxies.direct_percent) = (0, 0);
                 setup.think_time_max = random.pick(&[60, 200, 200, 400]) * MILLI;
             }
             _ => {}
         }
-        setup.deployment.limits.result_buffer_bytes_max = proxies.ring_bytes;
+        setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)
@@ -93,9 +103,9 @@ impl ProxyTrial {
     /// Adds the statistics of a run's proxies to the totals, and returns the number of their moves.
     fn tally(&self, world: &World<Process>, proxies: &ProxySetup) -> u64 {
         let (totals, mut moves) = (&mut *self.totals.lock().expect("adding cannot panic"), 0);
-        for node in proxies.nodes.clone() {
-            let Some(Process::Proxy(proxy)) = world.node(node) else { continue };
-            let stats = proxy.stats();
+        let stats_of =
+            |node| if let Some(Process::Proxy(proxy)) = world.node(node) { proxy.stats() } else { Vec::new() };
+        for stats in proxies.nodes.clone().flat_map(stats_of) {
             stats.moves.iter().for_each(|(cause, count)| *totals.moves.entry(*cause).or_default() += count);
             stats.closes.iter().for_each(|(reason, count)| *totals.closes.entry(*reason).or_default() += count);
             totals.requests += stats.requests;
@@ -148,13 +158,14 @@ impl Trial for ProxyTrial {
     }
 }
 
-/// Pauses or kills a proxy, or resets or cuts its connections to another node.
+/// Pauses or kills a proxy, fails its name lookups, or resets or cuts its connections to another node.
 fn proxy_fault(random: &mut Random, node: NodeId, params: &RunParams) -> PlannedFault {
     let other = random.below(params.nodes - PROXIES);
-    let fault = match random.below(6) {
+    let fault = match random.below(7) {
         0 | 1 => Fault::Pause { node },
         2 => Fault::Crash { node, how: Crash::Process, when: CrashPoint::MidTurn(random.below(3)) },
         3 => Fault::Partition { one: 1 << node, other: 1 << other },
+        4 => Fault::NoDns { node },
         _ => Fault::Break { one: node, other },
     };
     let begin = random.bits() % params.span;

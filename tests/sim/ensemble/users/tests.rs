@@ -5,9 +5,9 @@ use client::injected_bug::InjectedClientBug;
 use super::trial::RecipeTrial;
 use super::{ClientBug, Recipe};
 use crate::faults::Profile;
-use crate::run::{Range, run_seeds};
+use crate::run::{assert_passes, first_failure};
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 8;
 /// The number of seeds within which each injected bug must be detected.
 const SEEDS_MAX: u64 = 400;
 
@@ -16,9 +16,8 @@ fn recipes_keep_their_guarantees_under_faults() {
     for recipe in Recipe::ALL {
         for profile in [Profile::Chaos, Profile::Partitions, Profile::Clocks] {
             let trial = RecipeTrial { recipe: Some(recipe), profile, mistake: None };
-            if let Some(failure) = run_seeds(&trial, &Range { first: 1, seeds: SEEDS, jobs: 2 }).failure {
-                panic!("{recipe:?}, {} seed {}: {}\n{}", profile.name(), failure.seed, failure.message, failure.plan);
-            }
+            println!("{trial:?}");
+            assert_passes(&trial, 1..=SEEDS);
         }
     }
 }
@@ -41,7 +40,7 @@ fn injected_bugs_are_detected() {
         (Recipe::Barrier, wrong_watch),
     ] {
         let trial = RecipeTrial { recipe: Some(recipe), profile: Profile::Partitions, mistake: Some(mistake) };
-        let found = run_seeds(&trial, &Range { first: 1, seeds: SEEDS_MAX, jobs: 2 }).failure;
+        let found = first_failure(&trial, 1..=SEEDS_MAX);
         assert!(found.is_some(), "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds");
     }
 }

@@ -1,11 +1,14 @@
 //! A connection that speaks the proxy's extension of the client protocol (net/DESIGN.md).
 
-use std::net::SocketAddr;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 
-use support::client::{ConnectResponse, Connection, Handshake, Received, Reply};
-use support::wire::{Reader, Writer, code, length, opcode};
+use crate::client::{ConnectResponse, Connection, Handshake, Received, Reply};
+use crate::wire::{Reader, Writer, code, length, opcode};
 
+/// The opcode of a ResumeRequest.
 pub const RESUME_OP: i32 = 0x524b_0001;
+/// The xid of a ResumeRequest.
 pub const RESUME_XID: i32 = -8;
 const MAGIC: &[u8] = b"RNGK";
 /// The length of a ConnectResponse with its readOnly byte.
@@ -13,6 +16,7 @@ const RESPONSE_LEN: usize = 37;
 
 /// The paths of a session's watches.
 #[derive(Clone, Copy, Default)]
+#[expect(missing_docs, reason = "the names are the protocol's")]
 pub struct Watches<'a> {
     pub data: &'a [&'a str],
     pub exist: &'a [&'a str],
@@ -22,10 +26,12 @@ pub struct Watches<'a> {
 }
 
 /// A session on a connection whose handshake had a ProxyHello.
-pub struct Proxied {
-    pub connection: Connection,
-    /// The fields of the ProxyWelcome.
+pub struct Proxied<S = TcpStream> {
+    /// The connection.
+    pub connection: Connection<S>,
+    /// The member's last zxid at the handshake.
     pub zxid: i64,
+    /// The zxid after which the member can replay events and results.
     pub replays_after: i64,
     /// Attaches another connection to the session.
     handshake: Handshake,
@@ -33,20 +39,40 @@ pub struct Proxied {
 }
 
 impl Proxied {
-    pub fn open(address: SocketAddr) -> Proxied {
-        Proxied::connect(address, &Handshake::default(), 0)
+    /// Opens a new session.
+    pub fn open(address: SocketAddr) -> Self {
+        Self::open_on(Connection::open(address))
+    }
+
+    /// Like [`Proxied::moved_to`], with a new connection to `address`.
+    pub fn moved(&self, address: SocketAddr) -> Self {
+        self.moved_to(Connection::open(address))
+    }
+}
+
+impl<S: Read + Write> Proxied<S> {
+    /// Opens a new session on a connection that has not sent anything yet.
+    pub fn open_on(connection: Connection<S>) -> Self {
+        Self::attach(connection, &Handshake::default(), 0)
     }
 
     /// Attaches the session to a new connection and syncs, as the proxy does. The xids continue.
-    pub fn moved(&self, address: SocketAddr) -> Proxied {
-        let mut moved = Proxied::connect(address, &self.handshake, self.xid);
+    pub fn moved_to(&self, connection: Connection<S>) -> Self {
+        let mut moved = Self::attach(connection, &self.handshake, self.xid);
         moved.sync();
         moved
     }
 
-    fn connect(address: SocketAddr, handshake: &Handshake, xid: i32) -> Proxied {
-        let mut connection = Connection::open(address);
-        connection.send_frame(&Writer::new().raw(&handshake.encode()).raw(MAGIC).byte(0).done());
+    /// Asks to move the session as the proxy does by itself, after it has last seen the zxid `seen`. Returns whether the
+    /// member accepts that.
+    pub fn is_movable_to(&self, mut connection: Connection<S>, seen: i64) -> bool {
+        connection.send_frame(&hello(&self.handshake).long(seen).done());
+        let Received::Frame(frame) = connection.receive() else { panic!("the handshake was not answered") };
+        ConnectResponse::decode(&frame[..RESPONSE_LEN]).expect("a ConnectResponse").session_id != 0
+    }
+
+    fn attach(mut connection: Connection<S>, handshake: &Handshake, xid: i32) -> Self {
+        connection.send_frame(&hello(handshake).done());
         let Received::Frame(frame) = connection.receive() else { panic!("the handshake was not answered") };
         let (response, extension) = frame.split_at(RESPONSE_LEN);
         let granted = ConnectResponse::decode(response).expect("a ConnectResponse");
@@ -78,6 +104,7 @@ impl Proxied {
         }
     }
 
+    /// Sends a request and returns its reply.
     pub fn call(&mut self, op: i32, body: &[u8]) -> Reply {
         let xid = self.send(op, body);
         self.until(xid).1
@@ -104,6 +131,7 @@ impl Proxied {
         self.sync().1
     }
 
+    /// Sends one ResumeRequest.
     pub fn send_resume(&mut self, after: i64, watches: Watches<'_>, write_xids: &[i32], is_last: bool) {
         let mut request = Writer::new().int(RESUME_XID).int(RESUME_OP).long(after);
         for paths in [watches.data, watches.exist, watches.child, watches.persistent, watches.recursive] {
@@ -115,9 +143,17 @@ impl Proxied {
     }
 
     /// Resumes with one request. Returns the replayed frames, or the error code.
+    ///
+    /// # Errors
+    /// The member refuses the request.
     pub fn resume(&mut self, after: i64, watches: Watches<'_>, write_xids: &[i32]) -> Result<Vec<Reply>, i32> {
         self.send_resume(after, watches, write_xids, true);
         let (frames, reply) = self.until(RESUME_XID);
         if reply.err == code::OK { Ok(frames) } else { Err(reply.err) }
     }
+}
+
+/// Encodes a handshake with a ProxyHello.
+fn hello(handshake: &Handshake) -> Writer {
+    Writer::new().raw(&handshake.encode()).raw(MAGIC).byte(0)
 }

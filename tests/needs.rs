@@ -1,0 +1,82 @@
+//! What a test needs besides our binary and a shell: other programs, or root.
+//!
+//! The harness declares a need where it arises, so a test belongs to the highest [`Tier`] that it reaches, and there is
+//! no list to maintain. A test whose need is not met stops with a panic. `tests/run` then reports it as skipped, except
+//! in CI. Under `cargo test` it fails.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use rustix::process::geteuid;
+
+/// The groups of tests. Each needs more than the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tier {
+    /// Only our binary.
+    Process,
+    /// Also the programs that `tests/setup` installs.
+    Peers,
+    /// Also root, namespaces or mounts.
+    Host,
+}
+
+impl Tier {
+    /// Stops the test if `RINGKEEPER_TIER` selects a lower tier.
+    ///
+    /// # Panics
+    /// If it does, or if that variable names no tier.
+    pub fn require(self) {
+        let selected = match env::var("RINGKEEPER_TIER").as_deref() {
+            Ok("process") => Tier::Process,
+            Ok("peers") => Tier::Peers,
+            Ok("host") | Err(_) => Tier::Host,
+            Ok(other) => panic!("RINGKEEPER_TIER must be process, peers or host, not {other:?}"),
+        };
+        if self > selected {
+            skip(&format!("the tier {self:?} is not selected").to_lowercase());
+        }
+    }
+}
+
+/// Returns `path`, which `tests/setup` creates, or stops the test if it is missing.
+pub fn installed(path: impl Into<PathBuf>) -> PathBuf {
+    let path = path.into();
+    Tier::Peers.require();
+    if !path.exists() {
+        skip(&format!("{} is missing; tests/setup installs it", path.display()));
+    }
+    path
+}
+
+/// Returns the command for a program with this name or absolute path, or stops the test if it is missing.
+pub fn program(name: impl AsRef<OsStr>) -> Command {
+    let name = Path::new(&name);
+    Tier::Peers.require();
+    if !env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(name).is_file()) {
+        skip(&format!("{} is not installed", name.display()));
+    }
+    Command::new(name)
+}
+
+/// Stops the test if one of the programs that its scripts run is missing.
+pub fn programs(names: &[&str]) {
+    names.iter().for_each(|name| drop(program(name)));
+}
+
+/// Stops the test unless it runs as root.
+pub fn root() {
+    Tier::Host.require();
+    if !geteuid().is_root() {
+        skip("root is required");
+    }
+}
+
+/// Stops the test, and leaves `reason` in the file that `tests/skippable` names.
+pub(crate) fn skip(reason: &str) -> ! {
+    if let Some(note) = env::var_os("RINGKEEPER_SKIP_NOTE") {
+        fs::write(note, reason).expect("tests/run has created the directory");
+    }
+    panic!("this test cannot run here: {reason}");
+}

@@ -1,0 +1,71 @@
+//! Runs in which most members are lost for good, and the operator uses `recover` or `restore`.
+//!
+//! The profile's faults occur before the disaster, and again after the ensemble is back. Clients run throughout, so some
+//! of them have seen writes that are lost.
+
+use std::sync::Arc;
+
+use support::random::Random;
+
+use super::remedy::Backup;
+use super::trial::{EnsembleTrial, RunParams};
+use super::voters;
+use crate::faults::{Fault, FaultPlan, PlanLimits, PlannedFault, Profile, Remedy};
+use crate::network::NetworkQuality;
+use crate::run::{Outcome, Trial};
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::trace::Detail;
+
+/// The time without faults in which an ensemble starts, both at first and after the disaster.
+const CALM: Micros = 1500 * MILLI;
+/// The time until the lost members are replaced. It covers the operator's reaction, the 5 s for which `recover` tries
+/// to reach them, and the start of the survivor.
+const OUTAGE: Micros = 10 * SECOND;
+/// The longest time for which the survivor is cut off before the disaster.
+const LAG_MAX: Micros = SECOND;
+
+/// Runs ensembles through a disaster, with the faults of one profile.
+#[derive(Clone, Copy, Debug)]
+pub struct DisasterTrial {
+    /// The fault profile.
+    pub profile: Profile,
+}
+
+impl DisasterTrial {
+    fn draw(random: &mut Random) -> RunParams {
+        let mut params = EnsembleTrial { profile: Profile::Calm }.draw(random);
+        let (servers, clients) = (random.pick(&[3, 3, 3, 4, 5]), params.nodes - params.setup.servers);
+        (params.setup.servers, params.setup.config) = (servers, Arc::new(voters(servers)));
+        params.setup.deployment.is_standalone = false;
+        params.setup.backup = Backup::with_updates(1 + random.below(200));
+        RunParams { nodes: servers + clients, span: params.span / 2, quality: NetworkQuality::LOCAL, ..params }
+    }
+}
+
+impl Trial for DisasterTrial {
+    fn plan(&self, seed: u64) -> FaultPlan {
+        let mut random = Random::new(seed);
+        let RunParams { setup, nodes, span, .. } = DisasterTrial::draw(&mut random);
+        let servers = setup.servers;
+        let limits = PlanLimits { servers, nodes, span, faults_max: 6, wipes_max: 0 };
+        let mut plan = FaultPlan::default();
+        plan.append(CALM, FaultPlan::draw(&mut random, self.profile, &limits));
+        let (survivor, end) = (random.below(servers), plan.quiet_from);
+        let fault = Fault::Partition { one: 1 << survivor, other: ((1 << servers) - 1) & !(1 << survivor) };
+        plan.faults.push(PlannedFault { begin: end - 1 - random.bits() % LAG_MAX, end, fault });
+        let remedy = if random.chance(60) { Remedy::Recover { survivor } } else { Remedy::Restore };
+        let disaster = PlannedFault { begin: 0, end: OUTAGE, fault: Fault::Disaster { servers, remedy } };
+        plan.append(MILLI, FaultPlan { faults: vec![disaster], quiet_from: OUTAGE });
+        plan.append(CALM, FaultPlan::draw(&mut random, self.profile, &limits));
+        plan
+    }
+
+    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        EnsembleTrial { profile: Profile::Calm }.play_with(
+            DisasterTrial::draw(&mut Random::new(seed)),
+            seed,
+            plan,
+            detail,
+        )
+    }
+}

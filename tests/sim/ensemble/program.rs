@@ -1,0 +1,164 @@
+//! Connects production code on a simulated [machine](super::machine) to the world.
+//!
+//! Each event of the world is passed to the machine's sockets. The threads then run until all are idle or busy, and
+//! their outputs go back to the world.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use runtime::environment::Environment as _;
+use support::random::Random;
+
+use super::machine::sockets::{SocketId, SocketOp};
+use super::machine::threads::Threads;
+use super::machine::{Machine, Output};
+use super::{Process, Report, Setup, log_capture};
+use crate::faults::Fault;
+use crate::network::NodeId;
+use crate::schedule::Micros;
+use crate::stream::StreamId;
+use crate::world::{Context, Event};
+
+/// Sees what a program does on the network.
+pub trait Tap {
+    /// The program starts to connect to a port of a node.
+    fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16);
+    /// The program sends bytes. Returns those that enter the network.
+    fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8>;
+    /// The program has closed or reset a connection.
+    fn on_close(&mut self, stream: StreamId);
+}
+
+/// A running program: a server, a proxy or a command.
+pub struct Program {
+    machine: Rc<Machine>,
+    threads: Threads,
+    /// Why the process exits, once it does.
+    exit: Rc<RefCell<Option<String>>>,
+    /// The time of the earliest timer that has not fired. It is also its token.
+    timer: Option<Micros>,
+    streams: BTreeMap<SocketId, StreamId>,
+    sockets: BTreeMap<StreamId, SocketId>,
+}
+
+impl Program {
+    /// Creates a process on the node of `context`. Its main thread runs `main`, which returns why the process exits.
+    pub fn new(
+        setup: &Setup,
+        context: &mut Context<'_, Process>,
+        main: impl Future<Output = String> + 'static,
+    ) -> Self {
+        let machine = Machine::new(context.id(), setup, context.disk().clone(), Random::new(context.random().bits()));
+        let exit = Rc::new(RefCell::new(None));
+        let why = Rc::clone(&exit);
+        machine.start_executor("main", Box::pin(async move { drop(why.replace(Some(main.await))) }));
+        let (threads, streams, sockets) = Default::default();
+        Program { machine, threads, exit, timer: None, streams, sockets }
+    }
+
+    /// Returns the machine.
+    pub fn machine(&self) -> &Rc<Machine> {
+        &self.machine
+    }
+
+    /// Begins or ends a stall or a failure of name lookups. It takes effect at the next event.
+    pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
+        match fault {
+            Fault::Stall { role, .. } => self.threads.set_stalled(role, begins),
+            Fault::NoDns { .. } => self.machine.dns_faults.update(|count| count + if begins { 1 } else { -1 }),
+            _ => {}
+        }
+        context.timer(0, Micros::MAX);
+    }
+
+    /// Passes an event to the sockets, without running the threads.
+    pub fn deliver(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
+        let sockets = &mut *self.machine.sockets.borrow_mut();
+        match event {
+            Event::Timer { token } => _ = self.timer.take_if(|timer| *timer == token),
+            Event::Accepted { conn, from, port } => match sockets.on_accepted(from, conn, port) {
+                Some(socket) => {
+                    self.streams.insert(socket, conn);
+                    self.sockets.insert(conn, socket);
+                }
+                None => context.abort(conn),
+            },
+            Event::Opened { conn } => self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_opened(*id)),
+            Event::Bytes { conn, bytes } => {
+                self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_bytes(*id, &bytes));
+            }
+            Event::Closed { conn, why } => {
+                self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_closed(*id, why));
+            }
+            Event::Datagram { .. } => unreachable!("datagrams are not used"),
+            // The disk wakes its task itself.
+            Event::Drained { .. } | Event::Disk => {}
+        }
+        sockets.on_progress(|socket| self.streams.get(&socket).map_or(0, |stream| context.unsent_len(*stream)));
+    }
+
+    /// Runs the threads, and passes their outputs to the world.
+    pub fn run(&mut self, tap: &mut impl Tap, context: &mut Context<'_, Process>) {
+        let now = context.steady();
+        self.machine.set_clocks(now, context.wall_ms());
+        let mut next = None;
+        let mut run = || next = self.machine.enter(|| self.threads.run(&self.machine, now));
+        if context.wants_notes() {
+            log_capture::capture(run).into_iter().for_each(|line| context.note(|| line));
+        } else {
+            run();
+        }
+        for output in self.machine.take_outputs() {
+            match output {
+                Output::Socket(operation) => self.execute(operation, tap, context),
+                Output::Report(report) => context.report(report),
+                Output::CriticalUpdate => context.begin_critical_update(),
+            }
+        }
+        if let Some(why) = self.exit.take() {
+            context.report(Report::Exits(why.clone()));
+            context.exit(why);
+        } else if let Some(next) = next.filter(|&next| self.timer.is_none_or(|timer| next < timer)) {
+            self.timer = Some(next);
+            context.timer(next - now, next);
+        }
+    }
+
+    fn execute(&mut self, operation: SocketOp, tap: &mut impl Tap, context: &mut Context<'_, Process>) {
+        match operation {
+            SocketOp::Listen(port, true) => context.listen(port),
+            SocketOp::Listen(port, false) => context.stop_listening(port),
+            SocketOp::Dial(socket, node, port, timeout) => {
+                let stream = context.dial(node, port, timeout);
+                self.streams.insert(socket, stream);
+                self.sockets.insert(stream, socket);
+                tap.on_dial(stream, node, port);
+            }
+            SocketOp::Send(socket, bytes) => {
+                let stream = self.streams[&socket];
+                let bytes = tap.on_send(stream, bytes, context);
+                context.send(stream, bytes);
+            }
+            SocketOp::Close(socket) => self.forget(socket, tap).into_iter().for_each(|stream| context.close(stream)),
+            SocketOp::Abort(socket) => self.forget(socket, tap).into_iter().for_each(|stream| context.abort(stream)),
+        }
+    }
+
+    fn forget(&mut self, socket: SocketId, tap: &mut impl Tap) -> Option<StreamId> {
+        let stream = self.streams.remove(&socket)?;
+        self.sockets.remove(&stream);
+        tap.on_close(stream);
+        Some(stream)
+    }
+}
+
+impl Drop for Program {
+    /// The destructors of the program's tasks run on its machine. Their outputs are discarded, as after `kill -9`.
+    fn drop(&mut self) {
+        self.machine.enter(|| {
+            self.threads = Threads::default();
+            self.machine.discard_submitted();
+        });
+    }
+}

@@ -1,0 +1,172 @@
+//! Follows the frames between a proxy and the members, to report replaced xids and gaps, and to inject bugs.
+//!
+//! The PROXY protocol header names the client of each connection. A request ends with the xid that its client gave it,
+//! which servers ignore and the proxy passes on.
+
+use std::collections::BTreeMap;
+
+use proto::jute::decode;
+use proto::opcode::OpCode;
+use proto::proxy_protocol::Header;
+use proto::record::{ReplyHeader, RequestHeader, SetWatches, xid};
+
+use super::bugs::{PROBE_XID, ProxyBug, Tamperer};
+use super::{HEADER_PORT, ProxyEvent, ProxySetup};
+use crate::check::Zxid;
+use crate::ensemble::frames::{frame, next_frame, split};
+use crate::ensemble::machine::sockets::stream_from;
+use crate::ensemble::program::Tap;
+use crate::ensemble::write_ids::WriteIds;
+use crate::ensemble::{Process, Report};
+use crate::network::NodeId;
+use crate::stream::StreamId;
+use crate::world::Context;
+
+/// How much more often a connection breaks after the reply to a probe than after a notification. A connection has at
+/// most one probe, and only a move before its next reply depends on it.
+const PROBE_BREAK_FACTOR: usize = 10;
+
+/// The connections of one proxy process to the members.
+pub struct Wires {
+    has_header_port: bool,
+    bug: Option<ProxyBug>,
+    write_ids: WriteIds,
+    links: BTreeMap<StreamId, Link>,
+    clients: BTreeMap<StreamId, Client>,
+}
+
+/// A connection to a member.
+#[derive(Default)]
+struct Link {
+    member: NodeId,
+    /// The client's connection, unless this is a health connection or has sent nothing.
+    client: Option<StreamId>,
+    awaits_header: bool,
+    /// The bytes after the last complete frame, in each direction.
+    sent: Vec<u8>,
+    received: Vec<u8>,
+    has_handshake: bool,
+    /// Whether a plain setWatches is unanswered.
+    is_in_gap: bool,
+    /// Whether the session had another member before, and has sent no request of its client to this one.
+    is_moving: bool,
+}
+
+/// What outlasts the moves of a client's session.
+struct Client {
+    tamperer: Tamperer,
+    has_had_member: bool,
+    has_sent_auth: bool,
+}
+
+impl Wires {
+    /// Creates the state for a new process.
+    pub fn new(setup: &ProxySetup, write_ids: WriteIds) -> Wires {
+        let (links, clients) = Default::default();
+        Wires { has_header_port: setup.has_header_port, bug: setup.bug, write_ids, links, clients }
+    }
+
+    /// Returns whether `conn` is a session's connection to a member.
+    pub fn is_of_session(&self, conn: StreamId) -> bool {
+        self.links.get(&conn).is_some_and(|link| link.client.is_some())
+    }
+
+    /// Returns the health connections to the member of a session's connection.
+    pub fn health_links_beside(&self, conn: StreamId) -> Vec<StreamId> {
+        let member = self.links.get(&conn).filter(|link| link.client.is_some()).map(|link| link.member);
+        let is_health = |link: &Link| Some(link.member) == member && link.client.is_none() && !link.awaits_header;
+        self.links.iter().filter(|(_, link)| is_health(link)).map(|(conn, _)| *conn).collect()
+    }
+
+    /// Buffers bytes that have arrived on a session's connection.
+    pub fn receive(&mut self, conn: StreamId, bytes: &[u8]) {
+        self.links.entry(conn).and_modify(|link| link.received.extend_from_slice(bytes));
+    }
+
+    /// Returns what the proxy receives for the next complete frame, and how likely a break after it is, as a factor.
+    pub fn next_frame(&mut self, conn: StreamId, context: &mut Context<'_, Process>) -> Option<(Vec<u8>, usize)> {
+        let link = self.links.get_mut(&conn)?;
+        let (received, conn) = (next_frame(&mut link.received)?, link.client?);
+        let header = decode::<ReplyHeader>(&received).ok();
+        if let Some(ReplyHeader { xid: xid::SET_WATCHES, zxid, .. }) = header
+            && std::mem::take(&mut link.is_in_gap)
+        {
+            context.report(Report::Proxied(conn, ProxyEvent::GapEnds(zxid as Zxid)));
+        }
+        let break_factor = match header.map(|header| header.xid) {
+            Some(PROBE_XID) => PROBE_BREAK_FACTOR,
+            Some(xid::NOTIFICATION | xid::AUTH) => 1,
+            _ => link.is_moving.into(),
+        };
+        let client = self.clients.get_mut(&conn)?;
+        client.has_had_member = true;
+        Some((with_length(client.tamperer.on_member_frame(received)), break_factor))
+    }
+}
+
+impl Link {
+    /// Returns what the member receives instead of a frame of the session on the client's connection `conn`.
+    fn on_request(
+        &mut self,
+        request: Vec<u8>,
+        (conn, client): (StreamId, &mut Client),
+        write_ids: &WriteIds,
+        context: &mut Context<'_, Process>,
+    ) -> Option<Vec<u8>> {
+        if !std::mem::replace(&mut self.has_handshake, true) {
+            self.is_moving = client.has_had_member;
+            return Some(client.tamperer.on_handshake(request));
+        }
+        let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
+        if let Some(client_xid) = body.last_chunk().filter(|_| header.xid > 0) {
+            write_ids.on_forwarded(conn, i32::from_be_bytes(*client_xid), header.xid);
+            self.is_moving = false;
+        }
+        if header.xid == xid::AUTH && !std::mem::replace(&mut client.has_sent_auth, true) {
+            context.report(Report::Proxied(conn, ProxyEvent::AuthForwarded(self.member)));
+        }
+        if header.op == OpCode::SetWatches.to_wire() {
+            let SetWatches { relative_zxid, .. } = decode(body).expect("the proxy sends a valid request");
+            context.report(Report::Proxied(conn, ProxyEvent::GapBegins(relative_zxid as Zxid)));
+            self.is_in_gap = true;
+        }
+        client.tamperer.on_request(request, self.is_moving)
+    }
+}
+
+impl Tap for Wires {
+    fn on_dial(&mut self, stream: StreamId, member: NodeId, port: u16) {
+        let awaits_header = port == HEADER_PORT || !self.has_header_port;
+        self.links.insert(stream, Link { member, awaits_header, ..Link::default() });
+    }
+
+    fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
+        let Some(link) = self.links.get_mut(&stream) else { return bytes };
+        link.sent.extend(bytes);
+        let mut passed = Vec::new();
+        if link.awaits_header {
+            let Some((header, len)) = Header::decode(&link.sent).expect("the header is valid") else { return passed };
+            (link.awaits_header, link.client) = (false, header.addresses.map(|(client, _)| stream_from(client)));
+            passed.extend(link.sent.drain(..len).filter(|_| self.has_header_port));
+        }
+        let Some(conn) = link.client else {
+            passed.append(&mut link.sent);
+            return passed;
+        };
+        let new = || Client { tamperer: Tamperer::new(self.bug), has_had_member: false, has_sent_auth: false };
+        let client = self.clients.entry(conn).or_insert_with(new);
+        while let Some(request) = next_frame(&mut link.sent) {
+            passed.extend(with_length(link.on_request(request, (conn, client), &self.write_ids, context)));
+        }
+        passed
+    }
+
+    fn on_close(&mut self, stream: StreamId) {
+        self.links.remove(&stream);
+    }
+}
+
+/// Returns a frame with its length prefix, or nothing.
+fn with_length(body: Option<Vec<u8>>) -> Vec<u8> {
+    body.map(|body| frame(|writer| writer.raw(&body))).unwrap_or_default()
+}

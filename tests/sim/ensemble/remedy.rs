@@ -1,0 +1,85 @@
+//! What the operator does after a disaster: `recover` on the survivor, or `restore` on every member.
+//!
+//! Both run the production code on the member's machine. The commands' prompts and the backup's files are left out.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use config::Config;
+use output::cause::with_cause;
+use server::error::RunError;
+use server::host::Host as _;
+use server::log::recovery::data_paths::DataPaths;
+use server::log::recovery::import;
+use server::recover::{Decision, recover};
+use storage::Disk as _;
+use tree::tree::Tree;
+
+use super::Report;
+use super::machine::{self, SimHost};
+use crate::faults::Remedy;
+
+/// How long the operator takes to react. By then, clients have received the last replies of the lost members.
+const REACTION_TIME: Duration = Duration::from_secs(2);
+
+/// The operator's backup, which is a committed state of any member. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Backup(Rc<RefCell<BackupState>>);
+
+#[derive(Debug, Default)]
+struct BackupState {
+    tree: Option<Tree>,
+    /// How often a newer state still replaces it.
+    updates_left: usize,
+}
+
+impl Backup {
+    /// Creates a backup that follows the members through `updates` states, and then stays as it is.
+    pub fn with_updates(updates: usize) -> Backup {
+        Backup(Rc::new(RefCell::new(BackupState { tree: None, updates_left: updates })))
+    }
+
+    /// Offers the tree of a member that serves clients.
+    pub fn offer(&self, tree: &Tree) {
+        let state = &mut *self.0.borrow_mut();
+        if state.updates_left > 0 && tree.last_zxid() > state.tree.as_ref().map(Tree::last_zxid).unwrap_or_default() {
+            *state = BackupState { tree: Some(tree.clone()), updates_left: state.updates_left - 1 };
+        }
+    }
+}
+
+/// Runs the command of `remedy` for the member with this configuration. Returns why its process exits.
+///
+/// # Panics
+/// If the command fails.
+pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
+    runtime::sleep(REACTION_TIME).await;
+    let kept = match remedy {
+        Remedy::Recover { .. } => recover_survivor(&config).await,
+        Remedy::Restore => restore(&config, &backup).await,
+    };
+    let kept = kept.unwrap_or_else(|error| panic!("exits: {remedy:?} failed: {}", with_cause(&error)));
+    machine::report(Report::Rewound(kept.to_u64()));
+    format!("{remedy:?} is done")
+}
+
+async fn recover_survivor(config: &Config) -> Result<ids::Zxid, RunError> {
+    let mut last = ids::Zxid::ZERO;
+    let accept = |plan: &server::recover::Plan| {
+        last = plan.last;
+        Decision::Proceed
+    };
+    recover::<SimHost>(config, &[], accept).await?;
+    Ok(last)
+}
+
+async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError> {
+    let mut tree = backup.0.borrow().tree.clone().expect("harness: the ensemble served before the disaster");
+    // The member may have been writing a snapshot of its own.
+    tree.cancel_snapshot();
+    let (disk, paths, last) = (SimHost::disk(), DataPaths::new(config), tree.last_zxid());
+    disk.create_dir(&paths.base).await.expect("the disk is new");
+    import::write(&disk, &paths, config, &mut tree, [last.epoch(); 2], Some(last)).await?;
+    Ok(last)
+}

@@ -1,0 +1,19 @@
+//! A seed produces the same run in every process. Addresses, hash seeds and real time differ between processes, so this
+//! fails if the code under test depends on one of them.
+
+use std::process::Command;
+
+fn fingerprint(protocol: &str, profile: &str) -> String {
+    let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+    let output = sim.args(["--protocol", protocol, "--profile", profile, "--seeds", "3", "--jobs", "1"]).output();
+    let text = String::from_utf8(output.expect("the simulator starts").stdout).expect("its output is text");
+    let fingerprint = text.split_once("fingerprint ").and_then(|(_, rest)| rest.lines().next());
+    fingerprint.unwrap_or_else(|| panic!("no fingerprint in {text}")).to_owned()
+}
+
+#[test]
+fn two_processes_have_the_same_runs() {
+    for (protocol, profile) in [("zab", "chaos"), ("zab", "members"), ("disaster", "crashes"), ("proxy", "chaos")] {
+        assert_eq!(fingerprint(protocol, profile), fingerprint(protocol, profile), "{protocol}, {profile}");
+    }
+}

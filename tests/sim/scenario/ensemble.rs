@@ -1,0 +1,338 @@
+//! The servers of a scenario, which a script starts, kills, stalls and damages.
+//!
+//! Invariant: a server runs only after the script has started it, and exits only if the script expects that.
+
+use std::cell::RefCell;
+use std::io::{Read as _, Write as _};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread;
+
+use storage::MemDisk;
+use support::client::{Connection, Handshake, Received};
+use support::four_letter::value_of;
+use support::random::Random;
+use tree::tree::Tree;
+use zab::config::EnsembleConfig;
+
+use super::Seed;
+use super::observer::{Observer, Status};
+use super::stream::{LIMIT, Run, SimStream};
+use sim::ensemble::deployment::Deployment;
+use sim::ensemble::operator::Operator;
+use sim::ensemble::server::STOPPED;
+use sim::ensemble::{CLIENT_PORT, Process, Setup, line, log_capture};
+use sim::faults::{Crash, CrashPoint, Fault, FaultPlan};
+use sim::network::{NetworkQuality, NodeId};
+use sim::schedule::{MILLI, Micros, SECOND};
+use sim::world::{World, WorldConfig};
+
+/// The limits that have no default are those of the sample configuration.
+const BASE_LINES: [&str; 4] = ["tickTime=2000", "initLimit=10", "syncLimit=5", "4lw.commands.whitelist=*"];
+/// The times that those lines set.
+pub const SYNC_LIMIT: Micros = 10 * SECOND;
+pub const INIT_LIMIT: Micros = 20 * SECOND;
+/// The number of trace lines that a failure prints.
+const TAIL_LINES: usize = 150;
+
+/// A test client's session on a simulated connection.
+pub type Session = support::client::Session<SimStream>;
+
+/// What a scenario changes in the default configuration.
+#[derive(Clone, Copy, Default)]
+pub struct Settings<'a> {
+    /// Lines for every `zoo.cfg`.
+    pub lines: &'a [&'a str],
+    /// The layout, unless the seed chooses it.
+    pub layout: Option<&'static str>,
+    /// The number of servers after the voters that observe.
+    pub observers: usize,
+    /// The number of servers after those that are not members at first. Every server then restarts with its first list.
+    pub joiners: usize,
+    /// `jute.maxbuffer`, if it is to be larger than a few KiB.
+    pub request_len_max: Option<usize>,
+}
+
+impl<'a> Settings<'a> {
+    /// Returns the default configuration with these lines.
+    pub fn with(lines: &'a [&'a str]) -> Settings<'a> {
+        Settings { lines, ..Settings::default() }
+    }
+}
+
+/// Simulated servers. A single one is standalone, unless its lines say otherwise.
+pub struct SimEnsemble {
+    run: Rc<RefCell<Run>>,
+    /// For each server that is not to run, the fault that keeps it down.
+    down: Vec<Option<ActiveFault>>,
+}
+
+/// A fault that lasts until it is passed to [`SimEnsemble::lift`].
+pub struct ActiveFault(usize);
+
+/// Starting and stopping.
+impl SimEnsemble {
+    /// Starts all servers, and waits until they serve.
+    pub fn start(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
+        let mut ensemble = SimEnsemble::prepare(seed, voters, settings);
+        ensemble.restart(&ensemble.all());
+        ensemble
+    }
+
+    /// Creates servers that are not running.
+    pub fn prepare(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
+        log_capture::fail_on_protocol_violation();
+        let setup = setup(&mut Random::new(seed.number), voters, settings);
+        let (servers, quality, plan) = (setup.servers, NetworkQuality::LOCAL, FaultPlan::default());
+        let config = WorldConfig { seed: seed.number, setup, nodes: servers + 1, quality, plan, detail: seed.detail };
+        let run = Rc::new(RefCell::new(Run { world: World::new(config), observer: Observer::new(servers) }));
+        let mut ensemble = SimEnsemble { run, down: (0..servers).map(|_| None).collect() };
+        ensemble.kill(&ensemble.all());
+        // The script's own node boots meanwhile.
+        ensemble.run_for(10 * MILLI);
+        ensemble
+    }
+
+    /// Returns all servers.
+    pub fn all(&self) -> Vec<NodeId> {
+        (0..self.down.len()).collect()
+    }
+
+    /// Starts servers, without waiting for them.
+    pub fn spawn(&mut self, nodes: &[NodeId]) {
+        for node in nodes {
+            let fault = self.down[*node].take().expect("the server is not running");
+            self.lift(fault);
+        }
+    }
+
+    /// Starts servers, and waits until they serve.
+    pub fn restart(&mut self, nodes: &[NodeId]) {
+        self.spawn(nodes);
+        self.wait_until_serving(nodes);
+    }
+
+    /// Kills those of the servers that are running, as with `kill -9`.
+    pub fn kill(&mut self, nodes: &[NodeId]) {
+        for &node in nodes {
+            if self.down[node].is_none() {
+                self.down[node] = Some(self.inject(Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now }));
+            }
+        }
+    }
+
+    /// Kills servers, and gives them empty disks.
+    pub fn wipe(&mut self, nodes: &[NodeId]) {
+        self.kill(nodes);
+        for &node in nodes {
+            self.lift(self.inject(Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now }));
+        }
+    }
+
+    /// Sends SIGTERM to a server, and waits until it has exited without an error.
+    pub fn terminate(&mut self, node: NodeId) {
+        self.inject(Fault::Stop { node });
+        assert_eq!(self.wait_for_exit(node), STOPPED);
+    }
+
+    /// Waits until a server exits, and returns why it did.
+    pub fn wait_for_exit(&mut self, node: NodeId) -> String {
+        self.wait_for("exit", |servers| servers[node].exit.is_some());
+        self.kill(&[node]);
+        self.run.borrow_mut().observer.servers[node].exit.take().expect("it has exited")
+    }
+
+    /// Adds a line to the configuration, for the servers that start from now on.
+    pub fn set(&self, line: &str) {
+        self.run.borrow_mut().world.setup_mut().deployment.set(line);
+    }
+
+    /// Switches the checks off, because the script is about to lose acknowledged writes or epochs.
+    pub fn allow_data_loss(&self) {
+        self.run.borrow_mut().observer.checker = None;
+    }
+}
+
+/// Faults.
+impl SimEnsemble {
+    /// Begins a fault.
+    pub fn inject(&self, fault: Fault) -> ActiveFault {
+        let index = self.run.borrow_mut().world.begin_fault(fault);
+        self.run_for(0);
+        ActiveFault(index)
+    }
+
+    /// Ends a fault.
+    pub fn lift(&self, fault: ActiveFault) {
+        self.run.borrow_mut().world.end_fault(fault.0);
+    }
+
+    /// Stops a process, as with SIGSTOP.
+    pub fn pause(&self, node: NodeId) -> ActiveFault {
+        self.inject(Fault::Pause { node })
+    }
+
+    /// Stops the threads of a server that have this role.
+    pub fn stall(&self, node: NodeId, role: &'static str) -> ActiveFault {
+        self.inject(Fault::Stall { node, role })
+    }
+
+    /// Cuts a server off from the other servers. The script can still reach it.
+    pub fn isolate(&self, node: NodeId) -> ActiveFault {
+        self.inject(Fault::Partition { one: 1 << node, other: ((1 << self.down.len()) - 1) & !(1 << node) })
+    }
+
+    /// Calls `look` with a server's files.
+    pub fn disk<T>(&self, node: NodeId, look: impl FnOnce(&MemDisk) -> T) -> T {
+        self.run.borrow_mut().world.with_files(node, look)
+    }
+
+    /// Calls `change` with a server's files. The server may find them damaged afterwards.
+    pub fn damage(&self, node: NodeId, change: impl FnOnce(&MemDisk)) {
+        self.run.borrow_mut().world.setup_mut().damaged |= 1 << node;
+        self.disk(node, change);
+    }
+
+    /// Returns a server's complete files whose names start with `prefix`, in order.
+    pub fn files(&self, node: NodeId, prefix: &str) -> Vec<PathBuf> {
+        let is_wanted = |name: &str| name.starts_with(prefix) && !name.ends_with(".tmp");
+        let mut paths = self.disk(node, MemDisk::paths);
+        paths.retain(|path| path.file_name().is_some_and(|name| is_wanted(&name.to_string_lossy())));
+        paths
+    }
+
+    /// Returns the first log segment that contains `text`, and the offset of `text` there.
+    pub fn find_in_log(&self, node: NodeId, text: &str) -> Option<(PathBuf, usize)> {
+        self.files(node, "segment.").into_iter().find_map(|path| {
+            let bytes = self.disk(node, |disk| disk.bytes(&path))?;
+            Some((path, bytes.windows(text.len()).position(|window| window == text.as_bytes())?))
+        })
+    }
+}
+
+/// Time and state.
+impl SimEnsemble {
+    /// Returns the simulated time.
+    pub fn now(&self) -> Micros {
+        self.run.borrow().world.now()
+    }
+
+    /// Lets simulated time pass.
+    pub fn run_for(&self, time: Micros) {
+        self.run.borrow_mut().until(time, |_| false);
+    }
+
+    /// Runs until the servers' status fulfils a condition, and returns how long that took.
+    pub fn wait_for(&self, what: &str, condition: impl Fn(&[Status]) -> bool) -> Micros {
+        let began = self.now();
+        let is_reached = self.run.borrow_mut().until(LIMIT, |run| condition(&run.observer.servers));
+        assert!(is_reached, "no {what}: {:#?}", self.status());
+        self.now() - began
+    }
+
+    /// Waits until these servers serve.
+    pub fn wait_until_serving(&self, nodes: &[NodeId]) -> Micros {
+        self.wait_for("service", |servers| nodes.iter().all(|node| servers[*node].is_serving))
+    }
+
+    /// Waits until all running servers serve and exactly one leads, and returns that one.
+    pub fn wait_for_agreement(&self) -> NodeId {
+        self.wait_for("agreement", |servers| {
+            servers.iter().zip(&self.down).all(|(status, down)| status.is_serving || down.is_some())
+                && servers.iter().filter(|status| status.leads).count() == 1
+        });
+        self.status().iter().position(|status| status.leads).expect("one leads")
+    }
+
+    /// Waits for agreement among three voters, and returns the leader and then its followers.
+    pub fn roles(&self) -> [NodeId; 3] {
+        let leader = self.wait_for_agreement();
+        [leader, (leader + 1) % 3, (leader + 2) % 3]
+    }
+
+    /// Returns what each server has reported.
+    pub fn status(&self) -> Vec<Status> {
+        self.run.borrow().observer.servers.clone()
+    }
+
+    /// Calls `look` with the tree of a running server.
+    pub fn tree<T>(&self, node: NodeId, look: impl FnOnce(&Tree) -> T) -> T {
+        let run = self.run.borrow();
+        run.world.node(node).and_then(Process::server).and_then(|it| it.inspect(look)).expect("the server has a tree")
+    }
+}
+
+/// Clients.
+impl SimEnsemble {
+    /// Connects to a port of a server.
+    pub fn stream(&self, node: NodeId, port: u16) -> SimStream {
+        SimStream::connect(&self.run, node, port)
+    }
+
+    /// Connects to a server's client port.
+    pub fn connection(&self, node: NodeId) -> Connection<SimStream> {
+        Connection::new(self.stream(node, CLIENT_PORT))
+    }
+
+    /// Sends a handshake on a new connection.
+    pub fn handshake(&self, node: NodeId, handshake: &Handshake) -> Result<Session, Received> {
+        Session::handshake_on(self.connection(node), handshake)
+    }
+
+    /// Opens a session with the longest timeout, once the server serves.
+    pub fn session(&self, node: NodeId) -> Session {
+        self.session_with(node, &Handshake::default())
+    }
+
+    /// Sends a handshake once the server serves, and its frontends know that.
+    pub fn session_with(&self, node: NodeId, handshake: &Handshake) -> Session {
+        self.wait_until_serving(&[node]);
+        self.run_for(10 * MILLI);
+        self.handshake(node, handshake).expect("the server answers")
+    }
+
+    /// Sends a four-letter command, and returns the response.
+    pub fn ask(&self, node: NodeId, command: &str) -> String {
+        let (mut stream, mut answer) = (self.stream(node, CLIENT_PORT), String::new());
+        stream.write_all(command.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).expect("it answers");
+        answer
+    }
+
+    /// Returns a value of `mntr`.
+    pub fn metric(&self, node: NodeId, name: &str) -> i64 {
+        value_of(&self.ask(node, "mntr"), name)
+    }
+}
+
+impl Drop for SimEnsemble {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let run = self.run.try_borrow();
+            return run.iter().flat_map(|run| run.world.trace().tail(TAIL_LINES)).for_each(|line| println!("{line}"));
+        }
+        assert_eq!(self.status().into_iter().find_map(|status| status.exit), None, "a server has exited");
+    }
+}
+
+fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
+    let members = voters + settings.observers;
+    let lines = (0..members).map(|node| line(node, if node < voters { "participant" } else { "observer" }) + "\n");
+    let config = Arc::new(EnsembleConfig::parse(&(lines.collect::<String>() + "version=0")).expect("it is valid"));
+    let mut deployment = Deployment::draw(random);
+    deployment.settings = BASE_LINES.iter().chain(settings.lines).map(|line| (*line).to_owned()).collect();
+    deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
+    deployment.layout = settings.layout.unwrap_or(deployment.layout);
+    (deployment.segment_kib, deployment.limits.result_buffer_bytes_max) = (64, usize::MAX);
+    if let Some(len) = settings.request_len_max {
+        (deployment.request_len_max, deployment.segment_kib, deployment.limits.slice_halvings) =
+            (len, (len >> 7) as u32, 0);
+    }
+    let servers = members + settings.joiners;
+    let operator = (settings.joiners > 0).then(|| {
+        let mut operator = Operator::new(servers, Arc::clone(&config));
+        operator.stale_percent = 100;
+        Rc::new(RefCell::new(operator))
+    });
+    Setup { operator, is_scripted: true, ..Setup::new(servers, config, deployment) }
+}

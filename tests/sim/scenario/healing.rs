@@ -1,0 +1,116 @@
+//! A member with damaged data fetches the state from the others, and never votes without what it had.
+
+use storage::MemDisk;
+
+use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::{SEEDS, Seed, for_seeds};
+use sim::faults::Fault;
+use sim::faults::damage::Damage;
+use sim::network::NodeId;
+use sim::schedule::SECOND;
+
+/// Overwrites the block of a stopped member's log that has the creation of `/kept`.
+fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
+    let (segment, offset) = ensemble.find_in_log(node, "/kept").expect("the member has logged it");
+    ensemble.damage(node, |disk| disk.corrupt(&segment, |bytes| bytes[offset & !4095..][..4096].fill(0)));
+}
+
+fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
+    ensemble.damage(node, |disk: &MemDisk| drop(Damage::DeletedLog.apply(disk)));
+}
+
+/// Returns three stopped members, of which the last has missed the creation of `/kept`.
+fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
+    let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(lines));
+    ensemble.kill(&[2]);
+    ensemble.run_for(SECOND);
+    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+    (0..2).for_each(|node| ensemble.terminate(node));
+    ensemble
+}
+
+fn assert_all_have_kept(ensemble: &SimEnsemble) {
+    ensemble.all().into_iter().for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
+}
+
+/// The loss used to look like an empty log, with which the member voted.
+fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)) {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = stopped_with_one_behind(seed, &["readonlymode.enabled=true"]);
+        damage(&ensemble, 0);
+        for start in 1..=2 {
+            ensemble.spawn(&[0, 2]);
+            ensemble.run_for(INIT_LIMIT);
+            assert!(ensemble.status().iter().all(|status| !status.is_serving));
+            assert_eq!(ensemble.status()[0].damaged_starts, start);
+            assert!(ensemble.ask(0, "srvr").contains("not currently serving"), "not even read-only");
+            ensemble.kill(&[0, 2]);
+        }
+        ensemble.spawn(&[0, 1, 2]);
+        assert_all_have_kept(&ensemble);
+        assert_eq!(ensemble.metric(0, "zk_self_heal_count"), 1);
+
+        ensemble.kill(&[0, 1]);
+        ensemble.spawn(&[0]);
+        assert!(ensemble.session(0).exists("/kept", false).is_ok(), "it has the data, and votes again");
+    });
+}
+
+#[test]
+fn a_member_with_a_damaged_block_forms_no_quorum_with_one_that_is_behind() {
+    forms_no_quorum_with_a_member_that_is_behind(damage_log);
+}
+
+#[test]
+fn a_member_without_segments_forms_no_quorum_with_one_that_is_behind() {
+    forms_no_quorum_with_a_member_that_is_behind(delete_log);
+}
+
+/// Regression: the healed member went on asking for snapshots, and the promise that comes with that is not counted.
+#[test]
+fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+        // Member 0 does not win an election against a member with the same history.
+        ensemble.terminate(0);
+        damage_log(&ensemble, 0);
+        ensemble.restart(&[0]);
+        let leader = ensemble.wait_for_agreement();
+        ensemble.kill(&[leader]);
+        ensemble.wait_for_agreement();
+        ensemble.session(0).create("/later", b"", 0).expect("it serves");
+        assert_eq!(ensemble.status()[0].snapshots_adopted, 1);
+    });
+}
+
+/// Regression: the member fetched the state again and again without a pause.
+#[test]
+fn a_member_without_room_for_the_state_pauses_between_attempts() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = stopped_with_one_behind(seed, &[]);
+        damage_log(&ensemble, 0);
+        ensemble.spawn(&[0]);
+        ensemble.run_for(SECOND);
+        let full = ensemble.inject(Fault::FullDisk { node: 0 });
+        ensemble.restart(&[1, 2]);
+        ensemble.run_for(INIT_LIMIT);
+        let attempts = ensemble.status()[0].promises;
+        ensemble.lift(full);
+        assert_all_have_kept(&ensemble);
+        assert!(attempts <= 12, "{attempts} attempts");
+    });
+}
+
+#[test]
+fn a_damaged_member_exits_if_the_others_are_no_quorum() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 2, Settings::default());
+        ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+        ensemble.terminate(0);
+        damage_log(&ensemble, 0);
+        ensemble.spawn(&[0]);
+        let why = ensemble.wait_for_exit(0);
+        assert!(why.contains("ringkeeper repair "), "{why}");
+    });
+}

@@ -1,0 +1,141 @@
+//! A member keeps its role while one of its executors is stalled, but not for longer than `syncLimit`.
+
+use support::client::Handshake;
+
+use super::ensemble::{SYNC_LIMIT, Settings, SimEnsemble};
+use super::{SEEDS, for_seeds};
+use sim::network::NodeId;
+use sim::schedule::{MILLI, Micros, SECOND};
+
+/// Four times `ringkeeper.suspectAfterMs`.
+const STALL: Micros = 2 * SECOND;
+
+fn separate_link() -> Settings<'static> {
+    Settings { layout: Some("replica+log+serve=0/link=1"), ..Settings::default() }
+}
+
+/// Stalls `role` on one member, and checks that no member changes its role and that all keep their clients.
+fn survives_a_stall(ensemble: &SimEnsemble, node: NodeId, role: &'static str) {
+    let before = ensemble.status();
+    let serving = ensemble.all().into_iter().filter(|node| before[*node].is_serving);
+    let mut sessions: Vec<_> = serving.map(|node| ensemble.session(node)).collect();
+    let stall = ensemble.stall(node, role);
+    ensemble.run_for(STALL);
+    ensemble.lift(stall);
+    sessions.iter_mut().for_each(|session| assert!(session.set("/", b"", -1).is_ok()));
+    ensemble.run_for(STALL);
+    assert_eq!(ensemble.status(), before);
+}
+
+#[test]
+fn a_stalled_leader_and_a_stalled_follower_keep_their_roles() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, follower, other] = ensemble.roles();
+        survives_a_stall(&ensemble, leader, "replica");
+        ensemble.kill(&[other]);
+        survives_a_stall(&ensemble, follower, "replica");
+    });
+}
+
+#[test]
+fn a_leader_keeps_its_role_while_a_separate_link_executor_is_stalled() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, separate_link());
+        survives_a_stall(&ensemble, ensemble.wait_for_agreement(), "link");
+    });
+}
+
+/// Such a follower cannot report its sessions. If it kept serving, clients would hold locks that the leader has released.
+#[test]
+fn a_follower_whose_link_executor_is_stalled_stops_serving() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, separate_link());
+        let [_, follower, _] = ensemble.roles();
+        let stall = ensemble.stall(follower, "link");
+        let took = ensemble.wait_for("election", |servers| !servers[follower].is_serving);
+        assert!(took < STALL, "it served for another {took} us");
+        ensemble.lift(stall);
+        ensemble.wait_for_agreement();
+    });
+}
+
+/// No election precedes a handover, so nothing else connects the observer to the election port of its new leader.
+#[test]
+fn a_stalled_successor_keeps_its_followers_and_observers() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings { observers: 1, ..Settings::default() });
+        let first = ensemble.wait_for_agreement();
+        ensemble.terminate(first);
+        ensemble.restart(&[first]);
+        survives_a_stall(&ensemble, ensemble.wait_for_agreement(), "replica");
+    });
+}
+
+/// A follower reports its active sessions only in reply to a ping, so the leader hears of none while it is stalled.
+fn keeps_active_sessions(settings: Settings<'_>, role: &'static str) {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let [leader, follower, _] = ensemble.roles();
+        let mut session = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+        let stall = ensemble.stall(leader, role);
+        for _ in 0..16 {
+            assert!(session.exists("/", false).is_ok());
+            ensemble.run_for(500 * MILLI);
+        }
+        ensemble.lift(stall);
+        assert!(session.create("/mine", b"", 1).is_ok());
+    });
+}
+
+#[test]
+fn a_stalled_leader_does_not_expire_active_sessions_when_it_resumes() {
+    keeps_active_sessions(Settings::default(), "replica");
+}
+
+#[test]
+fn a_leader_whose_link_executor_is_stalled_does_not_expire_active_sessions() {
+    keeps_active_sessions(separate_link(), "link");
+}
+
+/// A leader without Ringkeeper learners ticks less often than this `suspectAfterMs`, which must not count as a stall.
+#[test]
+fn sessions_expire_with_a_short_suspicion_time() {
+    for_seeds(SEEDS, |seed| {
+        let lines = ["standaloneEnabled=false", "ringkeeper.heartbeatMs=10", "ringkeeper.suspectAfterMs=30"];
+        let ensemble = SimEnsemble::start(seed, 1, Settings::with(&lines));
+        drop(ensemble.session_with(0, &Handshake { timeout_ms: 4000, ..Handshake::default() }));
+        ensemble.run_for(3900 * MILLI);
+        assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 1);
+        // A timeout is rounded up to a tick.
+        ensemble.run_for(2200 * MILLI);
+        assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 0);
+    });
+}
+
+#[test]
+fn a_leader_that_stays_stalled_is_replaced_after_sync_limit() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, one, other] = ensemble.roles();
+        ensemble.run_for(SECOND);
+        let stall = ensemble.stall(leader, "replica");
+        let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        assert!((SYNC_LIMIT - SECOND..SYNC_LIMIT + 2 * SECOND).contains(&took), "it took {took} us");
+        assert!(ensemble.session(one).set("/", b"", -1).is_ok());
+        ensemble.lift(stall);
+        assert_ne!(ensemble.wait_for_agreement(), leader);
+    });
+}
+
+#[test]
+fn a_frozen_leader_is_replaced_within_a_second() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, one, other] = ensemble.roles();
+        ensemble.run_for(SECOND);
+        ensemble.pause(leader);
+        let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        assert!(took < SECOND, "it took {took} us");
+    });
+}

@@ -1,0 +1,70 @@
+//! State transfers that stall or break, because the learner stops reading or the leader stops sending.
+
+use super::ensemble::{Settings, SimEnsemble};
+use super::{Seed, for_seeds};
+use sim::network::NodeId;
+use sim::schedule::{MILLI, SECOND};
+
+const NODES: usize = 60;
+/// Together, the values exceed the socket buffers and the leader's window.
+static VALUE: [u8; 50_000] = [7; 50_000];
+
+/// Returns three voters and an observer with a large state. One `learner` has none of it, and has begun to receive it.
+/// The leader is returned too.
+fn during_a_transfer(seed: Seed, learner: impl Fn(NodeId) -> NodeId) -> (SimEnsemble, NodeId, NodeId) {
+    let settings = Settings { observers: 1, request_len_max: Some(64 << 10), ..Settings::with(&["snapCount=10"]) };
+    let mut ensemble = SimEnsemble::start(seed, 3, settings);
+    let leader = ensemble.wait_for_agreement();
+    let (learner, mut session) = (learner(leader), ensemble.session(leader));
+    ensemble.kill(&[learner]);
+    (0..NODES).for_each(|number| _ = session.create(&format!("/n{number}"), &VALUE, 0).expect("it serves"));
+    ensemble.spawn(&[learner]);
+    while !ensemble.disk(learner, |disk| disk.paths().iter().any(|path| path.iter().any(|part| part == "history-1"))) {
+        assert!(!ensemble.status()[learner].is_serving, "the learner needed no snapshot");
+        ensemble.run_for(MILLI / 10);
+    }
+    assert_eq!(ensemble.status()[learner].snapshots_adopted, 0, "the transfer is already over");
+    (ensemble, leader, learner)
+}
+
+fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
+    ensemble.wait_until_serving(&[node]);
+    assert!(ensemble.tree(node, |tree| (0..NODES).all(|number| tree.get(&format!("/n{number}")).is_some())));
+}
+
+/// The server used to stop when a snapshot became due while it was sending the tree to a learner.
+#[test]
+fn a_learner_that_does_not_read_does_not_block_the_leader() {
+    for_seeds(2, |seed| {
+        let (ensemble, leader, observer) = during_a_transfer(seed, |_| 3);
+        let (before, pause) = (ensemble.status(), ensemble.pause(observer));
+        let (mut session, began) = (ensemble.session(leader), ensemble.now());
+        (0..50).for_each(|_| _ = session.set("/n0", &VALUE[..10_000], -1).expect("the leader accepts writes"));
+        assert!(ensemble.now() - began < SECOND, "the writes have waited");
+        assert_eq!(ensemble.status(), before);
+        ensemble.lift(pause);
+        assert_has_all_nodes(&ensemble, observer);
+    });
+}
+
+/// A leader that stalls while it sends its state counts as lost, like any silent leader.
+#[test]
+fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
+    for_seeds(2, |seed| {
+        let (ensemble, leader, observer) = during_a_transfer(seed, |_| 3);
+        ensemble.pause(leader);
+        assert_has_all_nodes(&ensemble, observer);
+    });
+}
+
+/// The follower used to reload its old state only after it had filled a log segment at the throttled rate.
+#[test]
+fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_seconds() {
+    for_seeds(2, |seed| {
+        let (mut ensemble, leader, follower) = during_a_transfer(seed, |leader| (leader + 1) % 3);
+        ensemble.kill(&[leader]);
+        let took = ensemble.wait_until_serving(&[follower]);
+        assert!(took < 2 * SECOND, "it took {took} us");
+        assert_has_all_nodes(&ensemble, follower);
+    });
+}

@@ -1,0 +1,124 @@
+//! Members that start with empty data directories, and the `initialize` file with which an operator lets them vote.
+
+use std::path::Path;
+
+use storage::Disk as _;
+use storage::mem::block_on;
+
+use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::{SEEDS, Seed, for_seeds};
+use sim::network::NodeId;
+use sim::schedule::SECOND;
+
+const MARKER: &str = "/data0/initialize";
+
+/// Returns three stopped members. The first has `/kept`, and the others have no data.
+fn with_two_wiped(seed: Seed) -> SimEnsemble {
+    let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+    ensemble.session(0).create("/kept", b"", 0).expect("it serves");
+    ensemble.run_for(SECOND);
+    ensemble.allow_data_loss();
+    ensemble.kill(&[0]);
+    ensemble.wipe(&[1, 2]);
+    ensemble
+}
+
+fn create_initialize_file(ensemble: &SimEnsemble, node: NodeId) {
+    let created = ensemble.disk(node, |disk| {
+        block_on(disk.create_dir(Path::new("/data0"))).and_then(|()| block_on(disk.write_text(MARKER.as_ref(), "")))
+    });
+    created.expect("the disk works");
+}
+
+fn assert_none_serves(ensemble: &SimEnsemble, time: u64) {
+    let before = ensemble.status();
+    ensemble.run_for(time);
+    assert!(before.iter().all(|status| !status.is_serving));
+    assert_eq!(ensemble.status(), before);
+}
+
+/// Two of three members used to restart with empty disks and elect a leader, and the third discarded its data to join
+/// them.
+#[test]
+fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = with_two_wiped(seed);
+        ensemble.spawn(&[0, 1, 2]);
+        assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+        ensemble.kill(&[2]);
+        create_initialize_file(&ensemble, 2);
+        ensemble.spawn(&[2]);
+        (0..3).for_each(|node| assert!(ensemble.session(node).exists("/kept", false).is_ok()));
+        assert!(!ensemble.disk(2, |disk| disk.exists(MARKER.as_ref())), "the file must be used only once");
+    });
+}
+
+#[test]
+fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = with_two_wiped(seed);
+        ensemble.restart(&[1, 2]);
+        ensemble.spawn(&[0]);
+        let why = ensemble.wait_for_exit(0);
+        assert!(why.contains("Joining it would discard the data"), "{why}");
+        assert!(ensemble.find_in_log(0, "/kept").is_some());
+    });
+}
+
+#[test]
+fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::with(&["db.autocreate=false"]));
+        ensemble.spawn(&[0, 1, 2]);
+        assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+        ensemble.kill(&[0, 1]);
+        (0..2).for_each(|node| create_initialize_file(&ensemble, node));
+        ensemble.spawn(&[0, 1]);
+        ensemble.wait_for_agreement();
+    });
+}
+
+/// Two empty members used to elect a leader at once if the member with data was slow to answer.
+#[test]
+fn empty_members_wait_for_a_slow_member_that_has_data() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = with_two_wiped(seed);
+        ensemble.spawn(&[0]);
+        ensemble.run_for(SECOND);
+        let pause = ensemble.pause(0);
+        ensemble.spawn(&[1, 2]);
+        // They wait for three seconds.
+        assert_none_serves(&ensemble, 2 * SECOND);
+        ensemble.lift(pause);
+        assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+    });
+}
+
+/// The survivor used to continue in an epoch that the lost members had used. A client that had seen a later zxid was then
+/// refused without an answer.
+#[test]
+fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost_sessions() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        ensemble.session(0).create("/kept", b"", 0).expect("it serves");
+        ensemble.run_for(SECOND);
+        for _ in 0..3 {
+            ensemble.kill(&[0, 1, 2]);
+            ensemble.restart(&[1, 2]);
+        }
+        let mut lost = ensemble.session(1);
+        let seen = lost.set("/kept", b"lost", -1).expect("it serves").mzxid;
+        ensemble.allow_data_loss();
+        ensemble.wipe(&[1, 2]);
+        create_initialize_file(&ensemble, 1);
+        // The survivor starts first, or the empty members could form a new ensemble without it.
+        ensemble.spawn(&[0]);
+        ensemble.run_for(SECOND);
+        ensemble.spawn(&[1, 2]);
+        for node in 0..3 {
+            assert_eq!(ensemble.session_with(node, &lost.resume_handshake()).granted.timeout_ms, 0, "it has expired");
+        }
+        let next = ensemble.session(0).set("/kept", b"new", -1).expect("it serves").mzxid;
+        assert!(next > seen, "{next:#x} after {seen:#x}");
+    });
+}

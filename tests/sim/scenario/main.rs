@@ -1,0 +1,50 @@
+//! Scripted tests of real servers in the simulator. They use the default timeouts, and may assert on simulated time.
+//!
+//! A script calls a [`SimEnsemble`](ensemble::SimEnsemble) and blocking test clients. The world runs only while one of
+//! them waits. The seed chooses the layout, the latencies and the order of threads, and the checks of histories, epochs
+//! and promises apply throughout.
+
+#![allow(clippy::print_stdout, reason = "not part of the product")]
+
+mod ensemble;
+mod observer;
+mod stream;
+
+mod elections;
+mod healing;
+mod heartbeats;
+mod learners;
+mod lost_majority;
+mod member_lists;
+mod modes;
+mod overload;
+mod reaping;
+mod scrubbing;
+mod sessions;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use sim::trace::Detail;
+
+/// The number of seeds for a scenario that costs little.
+const SEEDS: u64 = 6;
+
+/// The seed of one run of a scenario.
+#[derive(Clone, Copy)]
+struct Seed {
+    number: u64,
+    detail: Detail,
+}
+
+/// Runs `scenario` with the seeds from 1 to `count`, or to `RINGKEEPER_SEEDS`. A seed that fails runs again, and prints the
+/// end of its trace.
+fn for_seeds(count: u64, scenario: impl Fn(Seed)) {
+    let count = std::env::var("RINGKEEPER_SEEDS").map_or(count, |count| count.parse().expect("it is a number"));
+    for number in 1..=count {
+        if catch_unwind(AssertUnwindSafe(|| scenario(Seed { number, detail: Detail::Nothing }))).is_err() {
+            println!("seed {number} has failed, and runs again with a trace");
+            scenario(Seed { number, detail: Detail::Notes });
+            panic!("seed {number} passed when it ran again, so the run is not deterministic");
+        }
+    }
+}

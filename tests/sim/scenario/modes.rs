@@ -1,0 +1,68 @@
+//! Read-only mode and local sessions.
+
+use support::client::{Handshake, Received};
+use support::wire::code;
+
+use super::ensemble::{Settings, SimEnsemble};
+use super::{SEEDS, for_seeds};
+use sim::schedule::SECOND;
+
+const EPHEMERAL: i32 = 1;
+
+#[test]
+fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["readonlymode.enabled=true"]));
+        let [_, alone, _] = ensemble.roles();
+        ensemble.session(alone).create("/a", b"here", 0).expect("it serves");
+        let cut = ensemble.isolate(alone);
+        ensemble.run_for(4 * SECOND);
+        assert_eq!(ensemble.ask(alone, "isro"), "ro");
+        assert_eq!(ensemble.handshake(alone, &Handshake::default()).err(), Some(Received::Closed));
+
+        let read_only = Handshake { read_only: Some(true), ..Handshake::default() };
+        let first = ensemble.handshake(alone, &read_only).expect("it accepts such clients");
+        let resume = Handshake { read_only: Some(true), ..first.resume_handshake() };
+        let mut session = ensemble.handshake(alone, &resume).expect("it knows the session");
+        assert_eq!((session.id(), session.granted.read_only), (first.id(), Some(1)));
+        assert_eq!(session.get("/a", true).map(|(data, _)| data), Ok(Some(b"here".to_vec())));
+        assert_eq!(session.set("/a", b"", -1), Err(code::NOT_READ_ONLY));
+        ensemble.handshake(alone, &read_only).expect("it accepts such clients").close();
+
+        ensemble.lift(cut);
+        assert!(session.connection().closes());
+        ensemble.wait_for_agreement();
+        assert!(ensemble.session(alone).set("/a", b"", -1).is_ok());
+    });
+}
+
+#[test]
+fn a_local_session_stays_on_its_member_until_it_creates_an_ephemeral() {
+    for_seeds(SEEDS, |seed| {
+        let lines = ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"];
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&lines));
+        for (here, elsewhere) in [(0, 1), (1, 2), (2, 0)] {
+            let mut session = ensemble.session(here);
+            session.set("/", b"", -1).expect("a local session may write");
+            assert_eq!(ensemble.session_with(elsewhere, &session.resume_handshake()).id(), 0);
+            session.create("/ephemeral", b"", EPHEMERAL).expect("the session becomes global");
+            let mut moved = ensemble.session_with(elsewhere, &session.resume_handshake());
+            assert_eq!(moved.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner), Ok(session.id()));
+            moved.close();
+        }
+    });
+}
+
+#[test]
+fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["localSessionsEnabled=true"]));
+        let [_, follower, _] = ensemble.roles();
+        let mut session = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+        assert_eq!(session.create("/ephemeral", b"", EPHEMERAL), Err(code::EPHEMERAL_ON_LOCAL_SESSION));
+        let last_heard = ensemble.now();
+        assert!(session.connection().closes());
+        assert!((3 * SECOND..7 * SECOND).contains(&(ensemble.now() - last_heard)));
+        assert_eq!(ensemble.session_with(follower, &session.resume_handshake()).id(), 0);
+    });
+}

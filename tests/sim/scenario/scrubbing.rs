@@ -1,0 +1,170 @@
+//! The scrubber finds damage in the files of a running server, and afterwards a restart has all data.
+
+use std::path::Path;
+
+use storage::MemDisk;
+use support::wire::{Writer, opcode};
+
+use super::ensemble::{Session, Settings, SimEnsemble};
+use super::{Seed, for_seeds};
+use sim::network::NodeId;
+use sim::schedule::{MILLI, Micros, SECOND};
+
+const SEEDS: u64 = 3;
+/// These fill one segment and part of the next.
+const NODES: usize = 30;
+static VALUE: [u8; 3000] = [7; 3000];
+/// A znode in the closed segment, and one in the open segment.
+const IN_CLOSED: &str = "/node05";
+const IN_OPEN: &str = "/node28";
+/// Purging is off, so that a restart meets the damaged files.
+const EAGER: [&str; 2] = ["autopurge.purgeInterval=0", "ringkeeper.scrub.pauseMs=100"];
+/// Enough time to find damage, and to write the snapshot that replaces it.
+const HEALING_TIME: Micros = 3 * SECOND;
+const DAMAGED_FILES: &str = "zk_scrub_damaged_files_count";
+
+fn fill(session: &mut Session) {
+    (0..NODES).for_each(|number| _ = session.create(&format!("/node{number:02}"), &VALUE, 0).expect("it serves"));
+}
+
+fn start_filled(seed: Seed, lines: &[&str]) -> (SimEnsemble, Session) {
+    let server = SimEnsemble::start(seed, 1, Settings::with(lines));
+    let mut session = server.session(0);
+    fill(&mut session);
+    (server, session)
+}
+
+fn overwrite(disk: &MemDisk, path: &Path, offset: usize) {
+    disk.corrupt(path, |bytes| bytes[offset..][..6].copy_from_slice(b"damage"));
+}
+
+fn damage_creation(ensemble: &SimEnsemble, node: NodeId, znode: &str) {
+    let (segment, offset) = ensemble.find_in_log(node, znode).expect("the znode is in the log");
+    ensemble.damage(node, |disk| overwrite(disk, &segment, offset));
+}
+
+fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
+    let mut session = ensemble.session(node);
+    for number in 0..NODES {
+        let (data, _) = session.get(&format!("/node{number:02}"), false).expect("the znode was acknowledged");
+        assert!(data.is_some_and(|data| data == VALUE), "the data of znode {number} has changed");
+    }
+}
+
+fn assert_survives_kill(server: &mut SimEnsemble) {
+    server.kill(&[0]);
+    server.restart(&[0]);
+    assert_has_all_nodes(server, 0);
+}
+
+#[test]
+fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
+    let damages: [fn(&MemDisk, &Path, usize); 4] = [
+        overwrite,
+        |disk, path, _| overwrite(disk, path, 20),
+        |disk, path, _| disk.remove_unrecorded(path),
+        |disk, path, _| disk.corrupt(path, Vec::clear),
+    ];
+    for (znode, damage) in [IN_CLOSED, IN_OPEN].into_iter().flat_map(|znode| damages.map(|damage| (znode, damage))) {
+        for_seeds(SEEDS, |seed| {
+            let (mut server, mut session) = start_filled(seed, &EAGER);
+            let (segment, offset) = server.find_in_log(0, znode).expect("the znode is in the log");
+            server.damage(0, |disk| damage(disk, &segment, offset));
+            server.run_for(HEALING_TIME);
+            assert_eq!(server.metric(0, DAMAGED_FILES), 1);
+            session.create("/later", b"", 0).expect("it serves");
+            assert_survives_kill(&mut server);
+            assert!(server.session(0).exists("/later", false).is_ok());
+        });
+    }
+}
+
+#[test]
+fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one() {
+    for_seeds(SEEDS, |seed| {
+        // With the log damaged, every restart depends on the snapshot. The session is closed, so that it cannot expire.
+        let (mut server, session) = start_filled(seed, &EAGER);
+        session.close();
+        damage_creation(&server, 0, IN_CLOSED);
+        server.run_for(HEALING_TIME);
+        let snapshots = server.files(0, "snapshot.");
+        server.damage(0, |disk| overwrite(disk, &snapshots[0], 30_000));
+        server.run_for(HEALING_TIME);
+        assert_eq!((server.metric(0, DAMAGED_FILES), server.files(0, "snapshot.")), (2, snapshots.clone()));
+
+        server.session(0).close();
+        server.damage(0, |disk| overwrite(disk, &snapshots[0], 0));
+        server.run_for(HEALING_TIME);
+        assert_eq!((server.metric(0, DAMAGED_FILES), server.files(0, "damaged-snapshot").len()), (3, 1));
+        assert!(!server.files(0, "snapshot.").contains(&snapshots[0]));
+        assert_survives_kill(&mut server);
+    });
+}
+
+/// The purge at startup kept the newest three snapshots, and removed the one that the server had just started from.
+#[test]
+fn a_purge_never_leaves_only_damaged_snapshots() {
+    for_seeds(SEEDS, |seed| {
+        let (mut server, mut session) = start_filled(seed, &[EAGER[0], "ringkeeper.scrub.pauseMs=0", "snapCount=2"]);
+        while server.files(0, "snapshot.").len() < 4 {
+            session.set("/node00", &VALUE, -1).expect("it serves");
+            server.run_for(10 * MILLI);
+        }
+        assert_eq!(server.metric(0, "zk_scrub_bytes_count"), 0, "the scrubber is disabled");
+        server.kill(&[0]);
+        let snapshots = server.files(0, "snapshot.");
+        server.damage(0, |disk| snapshots.iter().rev().take(3).for_each(|path| overwrite(disk, path, 5000)));
+        ["snapCount=100000", "autopurge.purgeInterval=1"].into_iter().for_each(|line| server.set(line));
+        server.restart(&[0]);
+        server.run_for(HEALING_TIME);
+        assert_survives_kill(&mut server);
+    });
+}
+
+#[test]
+fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&EAGER));
+        let [leader, damaged, lagging] = ensemble.roles();
+        ensemble.kill(&[lagging]);
+        fill(&mut ensemble.session(leader));
+        ensemble.run_for(10 * MILLI);
+        ensemble.kill(&[leader]);
+        damage_creation(&ensemble, damaged, IN_CLOSED);
+        ensemble.run_for(HEALING_TIME);
+        ensemble.kill(&[damaged]);
+
+        ensemble.restart(&[damaged, lagging]);
+        assert_has_all_nodes(&ensemble, lagging);
+        assert_eq!(ensemble.status()[lagging].snapshots_adopted, 1);
+        ensemble.run_for(HEALING_TIME);
+        assert_eq!(ensemble.metric(lagging, DAMAGED_FILES), 0, "its generation was replaced, not damaged");
+    });
+}
+
+/// A snapshot without the uncommitted transaction would make recovery start in the damaged segment.
+#[test]
+fn healing_waits_until_the_damaged_segment_is_committed() {
+    for_seeds(SEEDS, |seed| {
+        let layout = Some("replica+link+serve=0/log=1");
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings { layout, ..Settings::with(&EAGER) });
+        let [leader, first, second] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        fill(&mut session);
+        let stalls = [first, second].map(|node| ensemble.stall(node, "log"));
+        session.send(opcode::CREATE, &Writer::new().string("/uncommitted").buffer(None).open_acl().int(0).done());
+        ensemble.run_for(10 * MILLI);
+        assert!(ensemble.find_in_log(leader, "/uncommitted").is_some());
+        damage_creation(&ensemble, leader, IN_OPEN);
+        ensemble.run_for(HEALING_TIME);
+        assert_eq!((ensemble.metric(leader, DAMAGED_FILES), ensemble.files(leader, "snapshot.").len()), (1, 0));
+        stalls.into_iter().for_each(|stall| ensemble.lift(stall));
+        assert_eq!(session.receive_reply().expect("there is a quorum").err, 0);
+        ensemble.run_for(HEALING_TIME);
+
+        ensemble.kill(&[0, 1, 2]);
+        // A member that found damage at its start could not form a quorum with only one other.
+        ensemble.restart(&[leader, first]);
+        assert_has_all_nodes(&ensemble, leader);
+    });
+}

@@ -1,0 +1,113 @@
+//! Sessions that move between members, and connections that misbehave.
+
+use std::io::{Read as _, Write as _};
+
+use support::client::Handshake;
+use support::proxied::{Proxied, Watches};
+use support::wire::{Writer, code, opcode};
+
+use super::ensemble::{Settings, SimEnsemble};
+use super::{SEEDS, for_seeds};
+use sim::ensemble::{CLIENT_PORT, ELECTION_PORT, QUORUM_PORT};
+use sim::schedule::SECOND;
+
+#[test]
+fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_moves() {
+    for_seeds(3, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        ensemble.session(0).create("/count", b"", 0).expect("it serves");
+        // Like the proxy's health checks, these connections start the rings.
+        let _checks = [0, 1, 2].map(|node| Proxied::open_on(ensemble.connection(node)));
+        let mut session = Proxied::open_on(ensemble.connection(0));
+        let (watches, set) =
+            (Watches { persistent: &["/count"], ..Watches::default() }, Writer::new().string("/count"));
+        let (mut after, mut recovered, set) = (session.watch(watches), 0, set.buffer(None).int(-1).done());
+        // Every ordered pair of members, including each member with itself.
+        for member in [0, 1, 1, 2, 2, 0, 2, 1, 0] {
+            let xids: Vec<i32> = (0..200).map(|_| session.send(opcode::SET_DATA, &set)).collect();
+            session.until(xids[0]);
+            let mut new = session.moved_to(ensemble.connection(member));
+            let frames = new.resume(after, watches, &xids).expect("the member has the history");
+            let prefix = xids.iter().flat_map(|xid| [-1, *xid]).take(frames.len().max(2));
+            assert!(frames.iter().map(|frame| frame.xid).eq(prefix), "{frames:?}");
+            assert!(frames.iter().all(|frame| frame.err == code::OK), "{frames:?}");
+            recovered += frames.len() / 2;
+            let late;
+            (late, after) = new.sync();
+            assert_eq!(late, [], "a write of the old connection was applied after the resume");
+            session = new;
+        }
+        assert_eq!(ensemble.session(0).exists("/count", false).map(|stat| stat.version as usize), Ok(recovered));
+    });
+}
+
+/// Regression: a standalone server accepted the move, and the proxy sent old writes after the client's newer ones.
+#[test]
+fn a_proxy_cannot_take_a_session_back_from_its_client() {
+    for voters in [1, 3] {
+        for_seeds(2, |seed| {
+            let ensemble = SimEnsemble::start(seed, voters, Settings::default());
+            ensemble.session(0).close();
+            let mut abandoned = Proxied::open_on(ensemble.connection(0));
+            let (_, old) = abandoned.sync();
+            let mut current = abandoned.moved_to(ensemble.connection(0));
+            assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
+            let new = current.call(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done()).zxid;
+            assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
+            assert!(current.is_movable_to(ensemble.connection(0), new));
+        });
+    }
+}
+
+#[test]
+fn silent_connections_are_closed_on_every_port() {
+    for_seeds(2, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let (leader, before) = (ensemble.wait_for_agreement(), ensemble.status());
+        for port in [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT] {
+            assert_eq!(ensemble.stream(leader, port).read(&mut [0]).ok(), Some(0), "port {port}");
+        }
+        assert_eq!(ensemble.status(), before);
+    });
+}
+
+#[test]
+fn another_protocol_on_the_client_port_is_refused_at_once() {
+    for_seeds(2, |seed| {
+        let server = SimEnsemble::start(seed, 1, Settings::default());
+        let mut session = server.session(0);
+        for greeting in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0], &[0xff; 8], &[0; 4]] {
+            let (mut stream, began) = (server.stream(0, CLIENT_PORT), server.now());
+            stream.write_all(greeting).and_then(|()| stream.read_to_end(&mut Vec::new())).expect("it closes");
+            assert!(server.now() - began < 2 * SECOND, "{greeting:?}");
+        }
+        assert!(session.exists("/", false).is_ok());
+    });
+}
+
+#[test]
+fn an_address_has_at_most_max_client_cnxns_connections() {
+    for_seeds(SEEDS, |seed| {
+        let server = SimEnsemble::start(seed, 1, Settings::with(&["maxClientCnxns=2"]));
+        let [first, _second] = [(); 2].map(|()| server.session(0));
+        assert!(server.handshake(0, &Handshake::default()).is_err());
+        first.close();
+        assert_ne!(server.session(0).id(), 0);
+    });
+}
+
+/// The log must receive every entry before it is told to end.
+#[test]
+fn a_server_that_stops_under_load_keeps_every_acknowledged_write() {
+    for_seeds(2 * SEEDS, |seed| {
+        let mut server = SimEnsemble::start(seed, 1, Settings::default());
+        let mut session = server.session(0);
+        let set = Writer::new().string("/").buffer(Some(&[7; 2000])).int(-1).done();
+        (0..300).for_each(|_| _ = session.send(opcode::SET_DATA, &set));
+        session.receive_reply().expect("it serves");
+        server.terminate(0);
+        let acknowledged = 1 + std::iter::from_fn(|| session.receive_reply().ok()).count();
+        server.restart(&[0]);
+        assert!(server.session(0).exists("/", false).expect("the root exists").version as usize >= acknowledged);
+    });
+}

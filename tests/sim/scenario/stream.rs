@@ -1,0 +1,107 @@
+//! A script's connection. A read runs the world until bytes arrive, so blocking test clients work unchanged.
+
+use std::cell::RefCell;
+use std::io::{self, Read, Write};
+use std::rc::Rc;
+use std::thread;
+
+use super::observer::Observer;
+use sim::ensemble::Process;
+use sim::ensemble::remote::{Endpoint, Remote};
+use sim::network::NodeId;
+use sim::schedule::{Micros, SECOND};
+use sim::stream::StreamId;
+use sim::world::{Context, World};
+
+/// How long a script waits for anything. Only a hang reaches it.
+pub const LIMIT: Micros = 60 * SECOND;
+
+/// The world of a scenario. Its last node carries the script's connections.
+pub struct Run {
+    pub world: World<Process>,
+    pub observer: Observer,
+}
+
+impl Run {
+    /// Runs the world until `is_reached`, or for `time`. Returns whether it was reached.
+    ///
+    /// # Panics
+    /// If a check fails.
+    pub fn until(&mut self, time: Micros, is_reached: impl Fn(&Run) -> bool) -> bool {
+        let end = self.world.now() + time;
+        // The first step only collects the reports of what the script has just done.
+        let mut limit = 0;
+        loop {
+            let has_stepped = self.world.step(&mut self.observer, limit).unwrap_or_else(|problem| panic!("{problem}"));
+            if is_reached(self) || (!has_stepped && limit == end) {
+                return is_reached(self);
+            }
+            limit = end;
+        }
+    }
+
+    fn endpoint(&self, conn: StreamId) -> Option<&Endpoint> {
+        let Some(Process::Remote(remote)) = self.world.node(self.observer.servers.len()) else { return None };
+        remote.endpoint(conn)
+    }
+
+    fn act<T>(&mut self, act: impl FnOnce(&mut Remote, &mut Context<'_, Process>) -> T) -> T {
+        self.world.act(self.observer.servers.len(), |process, context| match process {
+            Process::Remote(remote) => act(remote, context),
+            _ => unreachable!("the last node is the script's"),
+        })
+    }
+}
+
+/// A connection to a server. Dropping it closes it.
+pub struct SimStream {
+    run: Rc<RefCell<Run>>,
+    conn: StreamId,
+}
+
+impl SimStream {
+    /// Connects to a port of a server. If that fails, the stream is at its end.
+    pub fn connect(run: &Rc<RefCell<Run>>, node: NodeId, port: u16) -> SimStream {
+        let world = &mut *run.borrow_mut();
+        let conn = world.act(|_, context| context.dial(node, port, SECOND));
+        world.until(LIMIT, |run| run.endpoint(conn).is_some_and(|end| end.has_opened || end.has_ended));
+        SimStream { run: Rc::clone(run), conn }
+    }
+}
+
+impl Read for SimStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let run = &mut *self.run.borrow_mut();
+        let is_readable =
+            |run: &Run| run.endpoint(self.conn).is_some_and(|end| end.has_ended || !end.received.is_empty());
+        if !is_readable(run) && !run.until(LIMIT, is_readable) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        run.act(|remote, _| remote.endpoint_mut(self.conn).received.read(buffer))
+    }
+}
+
+impl Write for SimStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.run.borrow_mut().act(|_, context| context.send(self.conn, bytes.to_vec()));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for SimStream {
+    fn drop(&mut self) {
+        if !thread::panicking() {
+            self.run.borrow_mut().act(|_, context| context.close(self.conn));
+        }
+    }
+}
+
+impl std::fmt::Debug for SimStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.conn.fmt(f)
+    }
+}

@@ -1,0 +1,51 @@
+//! Lets a script drive the world step by step, and inject faults that were not planned.
+
+use storage::MemDisk;
+
+use super::{Checker, Context, Node, NodeId, World};
+use crate::faults::{Fault, PlannedFault};
+use crate::schedule::Micros;
+
+impl<N: Node> World<N> {
+    /// Handles the next event. If none is due by `until`, advances the clock to that time and returns false.
+    ///
+    /// # Errors
+    /// If the checker finds a violation.
+    pub fn step(&mut self, checker: &mut impl Checker<N>, until: Micros) -> Result<bool, String> {
+        self.conclude(checker)?;
+        let Some(event) = self.schedule.pop(until) else { return Ok(false) };
+        self.dispatch(event);
+        self.conclude(checker).map(|()| true)
+    }
+
+    /// Begins a fault now. Returns the index with which [`World::end_fault`] ends it.
+    pub fn begin_fault(&mut self, fault: Fault) -> usize {
+        let index = self.plan.faults.len();
+        self.plan.faults.push(PlannedFault { begin: self.now(), end: Micros::MAX, fault });
+        self.has_struck.push(false);
+        self.fault_begins(index);
+        index
+    }
+
+    /// Ends a fault now.
+    pub fn end_fault(&mut self, index: usize) {
+        self.fault_ends(index);
+    }
+
+    /// Gives the process on `node` a turn, in which `act` runs.
+    pub fn act<T>(&mut self, node: NodeId, act: impl FnOnce(&mut N, &mut Context<'_, N>) -> T) -> T {
+        let mut result = None;
+        self.in_context(node, |process, _, context| result = process.as_mut().map(|process| act(process, context)));
+        result.expect("the process is running")
+    }
+
+    /// Calls `change` with a machine's files.
+    pub fn with_files<T>(&mut self, node: NodeId, change: impl FnOnce(&MemDisk) -> T) -> T {
+        self.machines[node].change_files(&mut self.random, change)
+    }
+
+    /// Returns the configuration that nodes get at their next boot.
+    pub fn setup_mut(&mut self) -> &mut N::Setup {
+        &mut self.setup
+    }
+}
