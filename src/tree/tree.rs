@@ -227,6 +227,14 @@ impl Tree {
         self.resumed_at.get(&session.to_i64()).copied()
     }
 
+    /// Records that a session's client has resumed it before `zxid`, where no fence records that. Only this copy of the tree
+    /// knows it.
+    pub fn note_resume(&mut self, session: SessionId, zxid: Zxid) {
+        if self.has_session(session) {
+            self.resumed_at.insert(session.to_i64(), zxid);
+        }
+    }
+
     /// Returns each session that owns ephemerals, with their paths, for the `dump` command.
     pub fn ephemeral_owners(&self) -> impl Iterator<Item = (SessionId, impl Iterator<Item = String>)> {
         self.ephemerals.iter().map(|(&session, ids)| (SessionId::new(session), ids.iter().map(|&id| self.path_of(id))))

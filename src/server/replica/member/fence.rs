@@ -7,7 +7,8 @@
 //!
 //! Fences also keep a proxy from taking a session back from its client. The proxy may not know that the client has given up
 //! on their connection, and would send its writes after those of the client's next connection. A move is therefore
-//! refused if the client has resumed the session since the last zxid on the proxy's connection.
+//! refused if the client has resumed the session since the last zxid on the proxy's connection. A standalone server
+//! has no fences, and remembers such a resume only until it restarts.
 //!
 //! Invariant: a session is resumed only after its fence has committed. Every member applies the fence before it serves
 //! under a later leader, and closes its connection unless the fence names it.
@@ -65,7 +66,14 @@ impl Replica {
         self.change_owner(session, owner);
         let is_safe = previous == Some(owner) || matches!(previous, Some(SessionOwner::Here(_)));
         let is_needed = !is_safe || (is_by_client && !self.refuses_writes());
-        if !is_needed || self.member.is_none() || !self.leads() || self.is_local(session) {
+        if !self.leads() || self.is_local(session) {
+            return;
+        }
+        if !is_needed || self.member.is_none() {
+            if is_by_client {
+                // The previous connection is closed, so it never sees the next zxid.
+                self.tree.borrow_mut().note_resume(session, Zxid::from_u64(self.prepared.to_u64() + 1));
+            }
             return;
         }
         let member = self.member_mut();
