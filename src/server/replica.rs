@@ -40,6 +40,7 @@ use tree::acl::Identity;
 use tree::code::Code;
 use tree::effects::Effects;
 use tree::prep::{Prep, PrepSettings};
+use tree::reaper::ReaperSweep;
 use tree::request::Request;
 use tree::session::SessionTracker;
 use tree::tree::Tree;
@@ -338,9 +339,9 @@ impl Replica {
         }
     }
 
-    /// Deletes an expired container or TTL node, unless it has changed type or gained children in the meantime.
-    pub fn delete_container(&mut self, path: &str, now: Now) {
-        if self.has_room() {
+    /// Deletes a container or TTL node that `sweep` has found, unless it has been written or replaced in the meantime.
+    pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep, now: Now) {
+        if self.has_room() && sweep.is_still_due(&self.tree.borrow(), &self.prep, path) {
             let request = Request::DeleteContainer { path };
             self.order(&request, &RequestSource::by_server(SessionId::NONE), now);
         }

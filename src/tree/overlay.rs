@@ -97,6 +97,11 @@ impl Overlay {
         self.latest.is_empty()
     }
 
+    /// Returns whether a transaction that `tree` has not applied changes the node at `path`.
+    pub(crate) fn changes(&self, tree: &Tree, path: &str) -> bool {
+        self.find(path, tree.hash_of(path)).is_some_and(|change| change.zxid > tree.last_zxid())
+    }
+
     /// Returns the future state of the node at `path`, or `None` if it will not exist. `hash` is the tree's hash of the
     /// path.
     pub(crate) fn state(&self, tree: &Tree, path: &str, hash: u64) -> Option<NodeState> {

@@ -264,6 +264,11 @@ impl Prep {
         self.digest = self.digest.wrapping_sub(digest);
     }
 
+    /// Returns whether a prepared transaction that `tree` has not applied changes the node at `path`, or its children.
+    pub fn changes(&self, tree: &Tree, path: &str) -> bool {
+        self.overlay.changes(tree, path)
+    }
+
     /// Looks up a node's state after all prepared transactions.
     pub(crate) fn lookup<'p>(&self, tree: &Tree, path: &'p str) -> Option<PreparedNode<'p>> {
         let hash = tree.hash_of(path);

@@ -1,13 +1,14 @@
 //! Finds containers and TTL nodes that are due for deletion, in steps.
 //!
 //! For each periodic check, create a `ReaperSweep` and call `step` until it returns false. The caller sends one
-//! deleteContainer request per path, at its configured rate. Prep checks each node again, because it may have gained
-//! children since.
+//! deleteContainer request per path, at its configured rate. It must check each node again with `is_still_due`, because the
+//! node may have been written or replaced since.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::owner::Owner;
+use crate::prep::Prep;
 use crate::tree::Tree;
 
 /// One pass over all containers and TTL nodes.
@@ -60,6 +61,11 @@ impl ReaperSweep {
             }
         }
         true
+    }
+
+    /// Returns whether the node at `path` is due, and will still be so after the transactions in `prep`.
+    pub fn is_still_due(&self, tree: &Tree, prep: &Prep, path: &str) -> bool {
+        !prep.changes(tree, path) && tree.get(path).is_some_and(|node| self.is_due(tree, node.id))
     }
 
     fn is_due(&self, tree: &Tree, id: u32) -> bool {

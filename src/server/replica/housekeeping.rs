@@ -159,7 +159,7 @@ impl<H: Host> Housekeeping<H> {
             }
             for path in due {
                 let now = Now::read();
-                self.roles.with_replica(now, |replica| replica.delete_container(&path, now));
+                self.roles.with_replica(now, |replica| replica.delete_container(&path, &sweep, now));
                 sleep(spacing).await;
             }
         }

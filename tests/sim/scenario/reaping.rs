@@ -71,3 +71,32 @@ fn never_used_containers_are_deleted_if_configured() {
         assert_eq!(top_level(&mut session), "zookeeper");
     });
 }
+
+/// Regression: the leader deleted whatever had a path that its sweep had found, which lost acknowledged writes.
+#[test]
+fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
+    for is_committed in [true, false] {
+        for_seeds(2, |seed| {
+            let lines = [EVERY_SECOND[0], EVERY_SECOND[1], "-Dznode.container.maxPerMinute=60"];
+            let layout = Some("replica+serve=0/log=1");
+            let server = SimEnsemble::start(seed, 1, Settings { layout, ..Settings::with(&lines) });
+            let mut session = server.session(0);
+            for path in ["/first", "/renewed", "/replaced"] {
+                create_ttl(&mut session, path, 4500);
+            }
+            // One sweep finds all three, and deletes one each second.
+            while session.exists("/first", false).is_ok() {
+                server.run_for(SECOND / 10);
+            }
+            let stall = (!is_committed).then(|| server.stall(0, "log"));
+            session.send(opcode::SET_DATA, &Writer::new().string("/renewed").buffer(None).int(-1).done());
+            session.send(opcode::DELETE, &Writer::new().string("/replaced").int(-1).done());
+            session.send(opcode::CREATE, &Writer::new().string("/replaced").buffer(None).open_acl().int(0).done());
+            server.run_for(3 * SECOND);
+            stall.into_iter().for_each(|stall| server.lift(stall));
+            assert_eq!([(); 3].map(|()| session.receive_reply().expect("it serves").err), [0; 3]);
+            server.run_for(SECOND / 10);
+            assert_eq!(top_level(&mut session), "renewed replaced zookeeper");
+        });
+    }
+}
