@@ -176,7 +176,10 @@ impl Experiment {
 fn main() -> ExitCode {
     let mut arguments = env::args().skip(1);
     let done = match (arguments.next().as_deref(), arguments.next()) {
-        (Some("server" | "proxy"), _) => return ringkeeper::command::run(),
+        // The experiment `proxy` has the same name.
+        (Some("server" | "proxy"), _) if !env::args().any(|it| it == "--nocapture") => {
+            return ringkeeper::command::run();
+        }
         (Some(counts::STEPS), Some(operation)) => {
             let count = arguments.next().and_then(|count| count.parse().ok());
             counts::steps(&operation, count.expect("the parent process passes a valid count"));

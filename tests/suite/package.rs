@@ -263,6 +263,7 @@ fn shell_scripts_pass_shellcheck() {
         "tests/run",
         "tests/quick",
         "tests/skippable",
+        "tests/sim/coverage",
         "tests/large-host",
         "tests/large-host-guest",
         ".ci/run",

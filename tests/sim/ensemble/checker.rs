@@ -23,6 +23,8 @@ pub struct EnsembleChecker {
     checks: Checks,
     servers: usize,
     ordered: BTreeMap<Zxid, (Txn, Zxid)>,
+    /// The digest of a tree before its first transaction.
+    empty_tree: u64,
     /// The position of each server, or `None` while it is down.
     positions: Vec<Option<ServerPosition>>,
     /// When each session last received a reply, and its timeout.
@@ -58,6 +60,7 @@ impl EnsembleChecker {
             checks: Checks::default(),
             servers,
             ordered: BTreeMap::new(),
+            empty_tree: 0,
             positions: vec![None; servers],
             answered: BTreeMap::new(),
             closing: BTreeSet::new(),
@@ -187,7 +190,7 @@ impl EnsembleChecker {
             behind.push(*txn);
             next = *prev;
         }
-        let mut tree_before = self.checks.history.at(next).map_or(0, |txn| txn.tree);
+        let mut tree_before = self.checks.history.at(next).map_or(self.empty_tree, |txn| txn.tree);
         while let Some(mut txn) = behind.pop() {
             if txn.tree == 0 {
                 txn.tree = tree_before;
@@ -209,6 +212,9 @@ impl Checker<Process> for EnsembleChecker {
                 self.applied(at, node, txn, is_standing)
             }
             Report::StateLoaded { zxid, tree } => {
+                if zxid == 0 {
+                    self.empty_tree = tree;
+                }
                 self.positions[node] = Some(ServerPosition { zxid, tree, is_serving: false });
                 Ok(())
             }

@@ -323,10 +323,9 @@ impl Client {
         self.outstanding.push_back(PendingRequest { xid, op: wish });
         let (write, wire_xid) = (WriteId { session, xid }, (xid - self.xid_offset) as i32);
         let mut request = frames::encode_request(write, wire_xid, wish);
-        if let (Some(_), Some(conn)) = (&self.setup.proxies, self.conn) {
-            self.setup.write_ids.on_sent(conn, wire_xid, write);
-            // The copy at the end identifies the request after a proxy has replaced its xid.
-            request = frames::frame(|writer| writer.raw(&[&request[4..], &wire_xid.to_be_bytes()].concat()));
+        if self.setup.proxies.is_some() {
+            let label = self.setup.write_ids.on_sent(wire_xid, write);
+            request = frames::frame(|writer| writer.raw(&[&request[4..], &label].concat()));
         }
         self.send(request, context);
     }

@@ -69,8 +69,8 @@ impl Deployment {
         let segment_kib = 64 << random.below(3);
         // Some runs let a leader sync only one learner at a time, so that observers must retry.
         let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
-        // A value near the limit causes frequent handovers.
-        let first_counter = if random.chance(25) { ROLL_OVER_AT - 1 - random.below(300) as u32 } else { 0 };
+        // A value near the limit causes frequent handovers. A term must outlast a recipe's round, or none ever completes.
+        let first_counter = if random.chance(25) { ROLL_OVER_AT - 20 - random.below(300) as u32 } else { 0 };
         let drawn = [
             format!("leader.maxTimeToWaitForEpoch={}", random.pick(&[300, 2000])),
             format!("connectToLearnerMasterLimit={}", random.pick(&[3, 10])),

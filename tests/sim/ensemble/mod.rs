@@ -35,8 +35,6 @@ pub mod read_only;
 pub mod remedy;
 pub mod remote;
 pub mod server;
-#[cfg(test)]
-mod tests;
 pub mod trial;
 pub mod txn_summary;
 pub mod users;

@@ -99,14 +99,3 @@ impl Checker<Process> for OverloadChecker {
         format!("overload: the servers still have {:?} sessions", self.left)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::run::assert_passes;
-
-    #[test]
-    fn a_busy_leader_keeps_its_followers() {
-        assert_passes(&OverloadTrial, 1..=4);
-    }
-}

@@ -11,8 +11,6 @@ pub mod checker;
 pub mod events;
 pub mod process;
 pub mod replies;
-#[cfg(test)]
-mod tests;
 pub mod trial;
 pub mod wires;
 pub mod workload;

@@ -7,8 +7,6 @@
 //! Invariant: a client reports each action at the instant at which it performs it. A paused client does nothing.
 
 pub mod checker;
-#[cfg(test)]
-mod tests;
 pub mod trial;
 pub mod user;
 pub mod workload;

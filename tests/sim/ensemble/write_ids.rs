@@ -1,6 +1,6 @@
 //! Finds the client's write behind a transaction, when clients restart their xids and proxies replace them.
 //!
-//! Only the checks use this table. It is shared by all nodes, and stays empty in runs without proxies.
+//! A client appends a label to each request, which servers ignore and proxies pass on. Only the checks use this table. It is shared by all nodes, and stays empty in runs without proxies.
 //!
 //! Invariant: a transaction always resolves to the same write, even after its xid has been reused.
 
@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::check::{Session, WriteId, Xid, Zxid};
-use crate::stream::StreamId;
+
+/// The high bits of a label, with which no other frame ends.
+const LABEL_MARK: u64 = 0x1abe_1abe << 32;
 
 /// A handle to the table of a run.
 #[derive(Clone, Debug, Default)]
@@ -17,25 +19,29 @@ pub struct WriteIds(Rc<RefCell<Table>>);
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The requests on each client connection, by their xid on the wire.
-    sent: BTreeMap<(StreamId, i32), WriteId>,
+    /// Each request and its xid on the wire, by the number in its label.
+    sent: Vec<(WriteId, i32)>,
     /// The last request that each session sent towards a member under an xid.
     latest: BTreeMap<(Session, i32), WriteId>,
     resolved: BTreeMap<(Zxid, Session, i32), WriteId>,
 }
 
 impl WriteIds {
-    /// Records that a client sent a request under `xid`.
-    pub fn on_sent(&self, conn: StreamId, xid: i32, write: WriteId) {
+    /// Records that a client sends a request under `xid`. Returns the label to append to it.
+    pub fn on_sent(&self, xid: i32, write: WriteId) -> [u8; 8] {
         let table = &mut *self.0.borrow_mut();
-        table.sent.insert((conn, xid), write);
+        table.sent.push((write, xid));
         table.latest.insert((write.session, xid), write);
+        (LABEL_MARK + table.sent.len() as u64 - 1).to_be_bytes()
     }
 
-    /// Records that a proxy forwarded a client's request under `member_xid`.
-    pub fn on_forwarded(&self, conn: StreamId, client_xid: i32, member_xid: i32) {
+    /// Records a frame that a proxy sends to a member, if it is a client's request under another xid.
+    pub fn on_forwarded(&self, frame: &[u8]) {
         let table = &mut *self.0.borrow_mut();
-        if let Some(&write) = table.sent.get(&(conn, client_xid)).filter(|_| member_xid != client_xid) {
+        let number = frame.last_chunk().and_then(|label| u64::from_be_bytes(*label).checked_sub(LABEL_MARK));
+        let Some(&(write, client_xid)) = number.and_then(|number| table.sent.get(number as usize)) else { return };
+        let member_xid = i32::from_be_bytes(*frame.first_chunk().expect("it is longer than its label"));
+        if member_xid != client_xid {
             table.latest.insert((write.session, member_xid), write);
         }
     }

@@ -1,10 +1,12 @@
 //! Damage to a server's snapshots and log.
 //!
 //! Invariant: a server can detect the damage, or does not need the damaged part. The end of a log is therefore only lost
-//! with all of it: damage there looks like a write that a crash has interrupted.
+//! with all of it: damage there looks like a write that a crash has interrupted. A member that has never joined an
+//! ensemble is spared, because it leaves damage to the operator: its data may exist nowhere else.
 
 use std::path::{Path, PathBuf};
 
+use server::log::recovery::epochs::EpochRecord;
 use storage::MemDisk;
 use support::random::Random;
 
@@ -34,6 +36,9 @@ impl Damage {
 
     /// Damages `disk`. Returns the files that were changed or deleted, of which there may be none.
     pub fn apply(self, disk: &MemDisk) -> Vec<PathBuf> {
+        if !has_adopted_epoch(disk) {
+            return Vec::new();
+        }
         let segments = files(disk, "segment");
         let hit = match self {
             Damage::DeletedLog => segments,
@@ -55,6 +60,11 @@ impl Damage {
         }
         hit
     }
+}
+
+fn has_adopted_epoch(disk: &MemDisk) -> bool {
+    let read = |path: PathBuf| EpochRecord::decode(&storage::register::peek(disk, &path).ok()??).ok();
+    files(disk, "epochs").into_iter().filter_map(read).any(|record| record.epochs.current.to_u32() > 0)
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.

@@ -9,6 +9,7 @@ use support::wire::{Writer, code, opcode};
 use super::ensemble::{Settings, SimEnsemble};
 use super::{SEEDS, for_seeds};
 use sim::ensemble::{CLIENT_PORT, ELECTION_PORT, QUORUM_PORT};
+use sim::faults::Fault;
 use sim::schedule::SECOND;
 
 #[test]
@@ -98,16 +99,21 @@ fn an_address_has_at_most_max_client_cnxns_connections() {
 
 /// The log must receive every entry before it is told to end.
 #[test]
-fn a_server_that_stops_under_load_keeps_every_acknowledged_write() {
-    for_seeds(2 * SEEDS, |seed| {
-        let mut server = SimEnsemble::start(seed, 1, Settings::default());
-        let mut session = server.session(0);
-        let set = Writer::new().string("/").buffer(Some(&[7; 2000])).int(-1).done();
-        (0..300).for_each(|_| _ = session.send(opcode::SET_DATA, &set));
-        session.receive_reply().expect("it serves");
-        server.terminate(0);
-        let acknowledged = 1 + std::iter::from_fn(|| session.receive_reply().ok()).count();
-        server.restart(&[0]);
-        assert!(server.session(0).exists("/", false).expect("the root exists").version as usize >= acknowledged);
-    });
+fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write() {
+    for lines in [["forceSync=yes"], ["forceSync=no"]] {
+        for_seeds(SEEDS, |seed| {
+            let mut server = SimEnsemble::start(seed, 1, Settings::with(&lines));
+            let mut session = server.session(0);
+            server.inject(Fault::SlowDisk { node: 0, times: 20 });
+            let set = Writer::new().string("/").buffer(Some(&[7; 2000])).int(-1).done();
+            (0..300).for_each(|_| _ = session.send(opcode::SET_DATA, &set));
+            session.receive_reply().expect("it serves");
+            let began = server.now();
+            server.terminate(0);
+            assert!(server.now() - began < SECOND, "it took {} us", server.now() - began);
+            let acknowledged = 1 + std::iter::from_fn(|| session.receive_reply().ok()).count();
+            server.restart(&[0]);
+            assert!(server.session(0).exists("/", false).expect("the root exists").version as usize >= acknowledged);
+        });
+    }
 }

@@ -1,7 +1,7 @@
 //! Follows the frames between a proxy and the members, to report replaced xids and gaps, and to inject bugs.
 //!
-//! The PROXY protocol header names the client of each connection. A request ends with the xid that its client gave it,
-//! which servers ignore and the proxy passes on.
+//! The PROXY protocol header names the client of each connection. A session that is opened before its member has reported
+//! the port for that has no header, and is left alone until it moves.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub struct Wires {
 #[derive(Default)]
 struct Link {
     member: NodeId,
-    /// The client's connection, unless this is a health connection or has sent nothing.
+    /// The client's connection, if a header has named it.
     client: Option<StreamId>,
     awaits_header: bool,
     /// The bytes after the last complete frame, in each direction.
@@ -110,7 +110,6 @@ impl Link {
         &mut self,
         request: Vec<u8>,
         (conn, client): (StreamId, &mut Client),
-        write_ids: &WriteIds,
         context: &mut Context<'_, Process>,
     ) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.has_handshake, true) {
@@ -118,10 +117,7 @@ impl Link {
             return Some(client.tamperer.on_handshake(request));
         }
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
-        if let Some(client_xid) = body.last_chunk().filter(|_| header.xid > 0) {
-            write_ids.on_forwarded(conn, i32::from_be_bytes(*client_xid), header.xid);
-            self.is_moving = false;
-        }
+        self.is_moving &= header.xid <= 0;
         if header.xid == xid::AUTH && !std::mem::replace(&mut client.has_sent_auth, true) {
             context.report(Report::Proxied(conn, ProxyEvent::AuthForwarded(self.member)));
         }
@@ -149,14 +145,13 @@ impl Tap for Wires {
             (link.awaits_header, link.client) = (false, header.addresses.map(|(client, _)| stream_from(client)));
             passed.extend(link.sent.drain(..len).filter(|_| self.has_header_port));
         }
-        let Some(conn) = link.client else {
-            passed.append(&mut link.sent);
-            return passed;
-        };
-        let new = || Client { tamperer: Tamperer::new(self.bug), has_had_member: false, has_sent_auth: false };
-        let client = self.clients.entry(conn).or_insert_with(new);
         while let Some(request) = next_frame(&mut link.sent) {
-            passed.extend(with_length(link.on_request(request, (conn, client), &self.write_ids, context)));
+            self.write_ids.on_forwarded(&request);
+            let new = || Client { tamperer: Tamperer::new(self.bug), has_had_member: false, has_sent_auth: false };
+            passed.extend(with_length(match link.client {
+                Some(conn) => link.on_request(request, (conn, self.clients.entry(conn).or_insert_with(new)), context),
+                None => Some(request),
+            }));
         }
         passed
     }

@@ -1,11 +1,12 @@
-//! Runs a few seeds of every profile. Use `sim/main.rs` to run more.
+//! Runs a few seeds of every profile.
 
-use super::disaster::DisasterTrial;
-use super::forger::ForgedTrial;
-use super::trial::{EnsembleTrial, StaleListTrial};
-use crate::faults::Profile;
-use crate::run::{Trial, assert_passes, first_failure};
-use crate::trace::Detail;
+use sim::ensemble::disaster::DisasterTrial;
+use sim::ensemble::forger::ForgedTrial;
+use sim::ensemble::overload::OverloadTrial;
+use sim::ensemble::trial::{EnsembleTrial, StaleListTrial};
+use sim::faults::Profile;
+use sim::run::{Trial, assert_passes, first_failure};
+use sim::trace::Detail;
 
 /// Defines a test for each profile, with its number of seeds.
 macro_rules! keeps_its_guarantees {
@@ -35,6 +36,11 @@ keeps_its_guarantees! {
 #[test]
 fn recover_and_restore_keep_the_guarantees() {
     assert_passes(&DisasterTrial { profile: Profile::Chaos }, 1..=25);
+}
+
+#[test]
+fn a_busy_leader_keeps_its_followers() {
+    assert_passes(&OverloadTrial, 1..=4);
 }
 
 #[test]

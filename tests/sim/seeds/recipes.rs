@@ -1,11 +1,11 @@
-//! Runs a few seeds of every recipe, and checks that injected bugs are detected. Use `sim/main.rs` to run more.
+//! Runs a few seeds of every recipe, and checks that injected bugs are detected.
 
 use client::injected_bug::InjectedClientBug;
 
-use super::trial::RecipeTrial;
-use super::{ClientBug, Recipe};
-use crate::faults::Profile;
-use crate::run::{assert_passes, first_failure};
+use sim::ensemble::users::trial::RecipeTrial;
+use sim::ensemble::users::{ClientBug, Recipe};
+use sim::faults::Profile;
+use sim::run::{assert_passes, first_failure};
 
 const SEEDS: u64 = 8;
 /// The number of seeds within which each injected bug must be detected.

@@ -2,11 +2,11 @@
 
 use proxy::core::{MoveCause, Stats};
 
-use super::bugs::ProxyBug;
-use super::trial::ProxyTrial;
-use crate::faults::Profile;
-use crate::run::{Trial, assert_passes, first_failure};
-use crate::trace::Detail;
+use sim::ensemble::proxied::bugs::ProxyBug;
+use sim::ensemble::proxied::trial::ProxyTrial;
+use sim::faults::Profile;
+use sim::run::{Trial, assert_passes, first_failure};
+use sim::trace::Detail;
 
 /// The number of seeds within which an injected bug must be found. The search ends at the first failure.
 const SEEDS_TO_FIND_MAX: u64 = 1000;
