@@ -7,10 +7,9 @@
 //! suite's short ticks and small heaps (`support::server`) are not used, because they would distort the results.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
@@ -20,6 +19,7 @@ use client::sockets;
 use futures_lite::future;
 use rustix::process::{Pid, Signal, kill_process};
 use support::peers;
+use support::server::free_address;
 use tempfile::TempDir;
 
 use crate::{floor, process};
@@ -92,14 +92,13 @@ impl Server {
     /// # Errors
     /// Fails if a server does not start serving in time. The message includes the end of its log.
     pub fn start_members(program: &Program, base: &Path, count: usize, lines: &str) -> io::Result<Vec<Self>> {
-        let mut ports = free_ports();
-        let mut port = || ports.next().ok_or_else(|| io::Error::other("no free port"));
+        let port = || free_address().port();
         let mut lines = format!("{lines}\ninitLimit=10\nsyncLimit=5\n");
         let mut addresses = Vec::new();
         for sid in 1..=count {
-            addresses.push(SocketAddr::from((Ipv4Addr::LOCALHOST, port()?)));
+            addresses.push(free_address());
             if count > 1 {
-                lines.push_str(&format!("server.{sid}=127.0.0.1:{}:{}\n", port()?, port()?));
+                lines.push_str(&format!("server.{sid}=127.0.0.1:{}:{}\n", port(), port()));
             }
         }
         if *program == Program::Floor {
@@ -291,17 +290,6 @@ impl Server {
     pub fn process_id(&self) -> u32 {
         self.child.as_ref().expect("the server is running").id()
     }
-}
-
-/// Returns the loopback ports that are currently free. They are below the ephemeral range, so the kernel does not
-/// assign them to other sockets. Each call continues after the previous one, because a running server may not have bound
-/// all of its ports yet.
-pub fn free_ports() -> impl Iterator<Item = u16> {
-    const FIRST: u16 = 20_000;
-    const COUNT: u16 = 12_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let ports = (0..COUNT).map(|_| FIRST + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT);
-    ports.filter(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
 }
 
 /// Returns the zoo.cfg, which is the same for all programs.

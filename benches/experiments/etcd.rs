@@ -9,9 +9,9 @@ use std::io;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use support::server::free_address;
 use tempfile::TempDir;
 
-use crate::server::free_ports;
 use crate::trial::Trial;
 
 /// The environment variable that holds the path of the load generator.
@@ -64,11 +64,10 @@ pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
 }
 
 fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
-    let mut ports = free_ports();
-    let mut urls = || ports.next().map(|port| format!("http://127.0.0.1:{port}")).ok_or(io::ErrorKind::AddrInUse);
+    let url = || format!("http://{}", free_address());
     let mut places = Vec::new();
     for _ in 0..trial.members {
-        places.push((urls()?, urls()?));
+        places.push((url(), url()));
     }
     let cluster: Vec<String> = (0..).zip(&places).map(|(at, (_, peers))| format!("m{at}={peers}")).collect();
     let mut members = Vec::new();

@@ -14,11 +14,11 @@ use load::plan::Load;
 use load::workload::Pace;
 use support::certificates::{Authority, LOOPBACK};
 use support::four_letter;
+use support::server::free_address;
 use tls::settings::{ClientAuth, StoreContents, TlsRules, client, identities};
 use tls::store;
 
 use crate::report::mebibytes;
-use crate::server::free_ports;
 use crate::trial::Trial;
 
 /// The timeout for 10,000 handshakes.
@@ -32,8 +32,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", LOOPBACK);
     authority.issue("client", "/CN=client", "basicConstraints=CA:FALSE");
-    // Take the last free port, because the servers take the first ones.
-    let port = free_ports().last().ok_or_else(|| io::Error::other("no free port"))?;
+    let port = free_address().port();
     let stores = authority.settings("ssl.", "server").map(|(key, value)| format!("{key}={value}\n"));
     let lines = format!(
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nsecureClientPort={port}\n{}",
