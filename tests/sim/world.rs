@@ -383,6 +383,7 @@ impl<N: Node> World<N> {
         let now = self.schedule.now();
         let mut context = Context {
             id: node,
+            world_time: now,
             steady: slot.clock.steady(now),
             wall_ms: slot.clock.wall_ms(now),
             random: &mut slot.random,

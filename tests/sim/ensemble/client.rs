@@ -140,7 +140,13 @@ impl Client {
     }
 
     fn step(&mut self, context: &mut Context<'_, Process>) {
-        let pause = 1 + context.random().bits() % self.setup.think_time_max;
+        let (longest, mean) = (self.setup.think_time_max, self.setup.think_time_max / 2);
+        let pause = if self.setup.are_clients_in_step {
+            // Clocks drift, so a timer may fire shortly before its moment.
+            mean + mean / 2 - (context.world_time() + mean / 2) % mean
+        } else {
+            1 + context.random().bits() % longest
+        };
         context.timer(pause, 0);
         let now = context.steady();
         match self.phase {

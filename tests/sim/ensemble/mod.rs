@@ -87,12 +87,16 @@ pub struct Setup {
     pub deployment: Deployment,
     /// The maximum time between two steps of a client.
     pub think_time_max: Micros,
+    /// Whether all clients take their steps at the same moments, so that their requests race.
+    pub are_clients_in_step: bool,
     /// The percentage of a client's steps in which it moves to another server.
     pub reconnect_percent: usize,
     /// The relative frequency of each kind of request, in the order of [`REQUEST_WEIGHTS`].
     pub request_weights: [u32; 10],
     /// The percentage of a client's steps in which it sends an operator's request.
     pub control_percent: usize,
+    /// The relative frequencies of `transfer-leader`, `drain` and `close-session` among those requests.
+    pub control_weights: [u32; 3],
     /// The sessions that an operator can close.
     pub roster: Roster,
     /// The operator's backup.
@@ -121,6 +125,8 @@ pub struct Setup {
     pub burst: Option<Burst>,
     /// The time that a server needs for one unit of work.
     pub unit_cost: Micros,
+    /// The percentage of steps after which an executor waits for a CPU, while its mailboxes fill.
+    pub preemption_percent: usize,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
     /// Identifies writes whose xids are reused or replaced.
@@ -136,9 +142,12 @@ impl Setup {
             operator: None,
             deployment,
             think_time_max: 60 * MILLI,
+            are_clients_in_step: false,
+            preemption_percent: 0,
             reconnect_percent: 0,
             request_weights: REQUEST_WEIGHTS,
             control_percent: 0,
+            control_weights: [0; 3],
             roster: Roster::default(),
             backup: Backup::default(),
             has_local_sessions: false,

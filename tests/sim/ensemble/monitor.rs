@@ -1,7 +1,7 @@
 //! Turns what a server decides into reports for the checker, and checks each turn of its executors.
 //!
-//! Invariants: every tree of the server has the digest that the leader predicted for its zxid, and no turn does more than
-//! [`TURN_UNITS_MAX`] of work. No simulated request is large enough to need that.
+//! Invariants: every tree of the server has the digest that the leader predicted for its zxid, the log receives no entry
+//! after `End`, and no turn does more than [`TURN_UNITS_MAX`] of work. No simulated request is large enough to need that.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +66,8 @@ struct State {
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
     divergence: Divergence,
+    /// Whether the log was told to end. Its executor may then exit.
+    has_log_ended: bool,
 }
 
 /// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
@@ -175,6 +177,10 @@ impl ServerMonitor {
 }
 
 impl State {
+    fn check_log_is_open(&self) {
+        assert!(!self.has_log_ended, "shutdown: an entry was sent to the log after its end");
+    }
+
     fn check_digest(&self, tree: &Tree) {
         let (zxid, digest) = (tree.last_zxid().to_u64(), tree.digest());
         let predicted =
@@ -243,6 +249,7 @@ impl Monitor for ServerMonitor {
     }
 
     fn on_appended(&self, txn: &Txn) {
+        self.state.borrow().check_log_is_open();
         if let Some((_, prev)) = &mut self.state.borrow_mut().led {
             self.report_proposal(txn, prev);
         }
@@ -251,7 +258,11 @@ impl Monitor for ServerMonitor {
     fn on_log_command(&self, command: &ToLog) {
         let state = &mut *self.state.borrow_mut();
         match command {
-            ToLog::Entry { zxid, bytes } => return state.commands.push(LogCommand::Entry(*zxid, bytes.clone())),
+            ToLog::Entry { zxid, bytes } => {
+                state.check_log_is_open();
+                return state.commands.push(LogCommand::Entry(*zxid, bytes.clone()));
+            }
+            ToLog::End => return state.has_log_ended = true,
             ToLog::Save { epochs, adopt } if epochs.current == epochs.accepted => {
                 state.epoch = epochs.current.to_u32();
                 state.commands.push(LogCommand::AdoptEpoch { epoch: state.epoch, is_state_new: *adopt });

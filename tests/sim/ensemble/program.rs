@@ -53,7 +53,7 @@ impl Program {
         let exit = Rc::new(RefCell::new(None));
         let why = Rc::clone(&exit);
         machine.start_executor("main", Box::pin(async move { drop(why.replace(Some(main.await))) }));
-        let (threads, streams, sockets) = Default::default();
+        let (threads, (streams, sockets)) = (Threads::new(setup.preemption_percent), Default::default());
         Program { machine, threads, exit, timer: None, streams, sockets }
     }
 

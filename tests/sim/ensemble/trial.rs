@@ -39,6 +39,8 @@ pub(super) const BOUND: Micros = 30 * SECOND;
 
 /// The percentage of single servers that are standalone, and not an ensemble of one.
 const STANDALONE_PERCENT: usize = 65;
+/// The weights of an operator who sends no request but `close-session`.
+const ONLY_CLOSES: [u32; 3] = [0, 0, 1];
 
 /// Runs ensembles with random clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -283,12 +285,12 @@ impl Trial for StaleListTrial {
 }
 
 impl EnsembleTrial {
-    /// Switches on the operator's requests, local sessions and read-only mode, each in some runs.
+    /// Switches on the operator's requests, local sessions, read-only mode and tight races, each in some runs.
     fn draw_features(&self, random: &mut Random, setup: &mut Setup, nodes: usize) {
         if random.chance(33) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
             // Authorization of the operator's requests is not under test.
             setup.deployment.set("skipACL=yes");
-            setup.control_percent = 3;
+            (setup.control_percent, setup.control_weights) = random.pick(&[(3, [2, 1, 1]), (20, ONLY_CLOSES)]);
         }
         if random.chance(20) {
             ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"]
@@ -299,6 +301,10 @@ impl EnsembleTrial {
         if random.chance(30) && nodes - setup.servers > 2 {
             setup.deployment.set("readonlymode.enabled=true");
             setup.read_only_client = Some(nodes - 1);
+        }
+        // A session that is closed has requests in flight only if they race with the operator's.
+        if random.chance(25) || setup.control_weights == ONLY_CLOSES {
+            (setup.are_clients_in_step, setup.preemption_percent) = (true, random.pick(&[3, 10, 30]));
         }
     }
 

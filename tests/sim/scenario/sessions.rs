@@ -97,7 +97,6 @@ fn an_address_has_at_most_max_client_cnxns_connections() {
     });
 }
 
-/// The log must receive every entry before it is told to end.
 #[test]
 fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write() {
     for lines in [["forceSync=yes"], ["forceSync=no"]] {

@@ -27,6 +27,7 @@ pub(super) enum Output<N: Node> {
 /// A node's clocks, random number generator, disk and output queue.
 pub struct Context<'a, N: Node> {
     pub(super) id: NodeId,
+    pub(super) world_time: Micros,
     pub(super) steady: Micros,
     pub(super) wall_ms: i64,
     pub(super) random: &'a mut Random,
@@ -44,6 +45,11 @@ impl<N: Node> Context<'_, N> {
     /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// Returns the simulator's own time, which is the same for all nodes. Only workloads may use it.
+    pub fn world_time(&self) -> Micros {
+        self.world_time
     }
 
     /// Returns this machine's monotonic clock, in microseconds since boot.

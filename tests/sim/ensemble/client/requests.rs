@@ -63,9 +63,9 @@ pub fn choose_control(setup: &Setup, random: &mut Random) -> ControlRequest {
         unchecked: Vec::new(),
         is_dry_run: false,
     };
-    match random.below(4) {
-        0 | 1 => transfer(member, Vec::new()),
-        2 => transfer(NO_MEMBER, vec![member]),
+    match random.weighted(&setup.control_weights) {
+        0 => transfer(member, Vec::new()),
+        1 => transfer(NO_MEMBER, vec![member]),
         _ => {
             let sessions = setup.roster.0.borrow();
             let session = random.pick(&sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..]);

@@ -18,6 +18,8 @@ const LEAD_MAX: Micros = 100;
 const STEP_COST: Micros = 1;
 /// The longest time until a pool runs a call.
 const CALL_DELAY_MAX: usize = 500;
+/// The longest time for which the kernel runs something else instead of an executor.
+const PREEMPTION_MAX: usize = 3000;
 
 /// What the server has started since the threads last looked.
 pub(super) enum Submitted {
@@ -35,6 +37,8 @@ pub struct Threads {
     stalled: Vec<&'static str>,
     /// The executors that can take the next step. It is a field only to reuse its memory.
     ready: Vec<usize>,
+    /// The percentage of steps after which an executor is preempted.
+    preemption_percent: usize,
 }
 
 struct Thread {
@@ -64,6 +68,11 @@ impl Thread {
 }
 
 impl Threads {
+    /// Creates a process without threads. Its executors are preempted after this percentage of their steps.
+    pub fn new(preemption_percent: usize) -> Threads {
+        Threads { preemption_percent, ..Threads::default() }
+    }
+
     /// Runs everything that can run at the time `now`. Returns when something can run next. `machine` must be entered.
     pub fn run(&mut self, machine: &Machine, now: Micros) -> Option<Micros> {
         loop {
@@ -84,6 +93,9 @@ impl Threads {
             machine.begin_step(thread.clock.max(now));
             thread.executor.step();
             thread.clock = machine.steady() + STEP_COST;
+            if self.preemption_percent > 0 && machine.random_below(100) < self.preemption_percent {
+                thread.clock += machine.random_below(PREEMPTION_MAX) as Micros;
+            }
             thread.deadline = thread.executor.next_deadline().map(micros_of);
             if thread.executor.has_ended() {
                 self.executors.remove(index);
