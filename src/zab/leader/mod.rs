@@ -14,6 +14,7 @@ mod epoch_wait;
 mod handler;
 mod handover;
 mod origin;
+mod promises;
 mod reconfig;
 mod rounds;
 mod sync_limit;
@@ -69,6 +70,8 @@ pub struct Leader {
     start: (Epoch, Zxid),
     hellos: BTreeSet<Sid>,
     promised: BTreeSet<Sid>,
+    /// Those in `promised` whose history is newer than `start`.
+    joiners_ahead: BTreeSet<Sid>,
     synced: BTreeSet<Sid>,
     handlers: BTreeMap<LinkId, LearnerHandler>,
     /// The data origin of each member that stores an ensemble id, from its hello. Includes this leader.
@@ -123,6 +126,7 @@ impl Leader {
             start: (epochs.current, history.last()),
             hellos: BTreeSet::from([me]),
             promised: BTreeSet::new(),
+            joiners_ahead: BTreeSet::new(),
             synced: BTreeSet::new(),
             handlers: BTreeMap::new(),
             origins: BTreeMap::from([(me, epochs.origin)]),
@@ -319,36 +323,6 @@ impl Leader {
                 unreachable!("no epoch save is pending in this phase")
             }
         }
-    }
-
-    fn on_promise(&mut self, history: &mut History, link: LinkId, counts: bool, now: Millis, out: &mut Outbox) {
-        let handler = &self.handlers[&link];
-        if self.phase != Phase::AwaitingPromises {
-            return self.begin_sync(history, link, out);
-        }
-        if let Some(current) = handler.current_epoch.filter(|_| counts) {
-            if (current, handler.last) > self.start {
-                return self.close(link, CloseReason::Ahead, out);
-            }
-            if !handler.is_observer && self.electorate.is_voter(handler.sid) {
-                self.promised.insert(handler.sid);
-                self.take_epoch(history, now, out);
-            }
-        }
-    }
-
-    fn take_epoch(&mut self, history: &mut History, _now: Millis, out: &mut Outbox) {
-        if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
-            return;
-        }
-        self.phase = Phase::SavingCurrent;
-        self.electorate.begin_versions(self.epoch);
-        self.settle_origin();
-        out.push(Action::Tell(ZabEvent::EpochBegins { epoch: self.epoch }));
-        out.push(self.save_current_epoch());
-        let waiting = self.handlers.iter().filter(|(_, handler)| handler.stage == HandlerStage::Promised);
-        let waiting: Vec<LinkId> = waiting.map(|(link, _)| *link).collect();
-        waiting.into_iter().for_each(|link| self.begin_sync(history, link, out));
     }
 
     /// Returns the last zxid that is committed, or will be once the leader is active.
