@@ -51,7 +51,7 @@ pub struct FixedLimits {
     pub result_buffer_bytes_max: usize,
     /// How many threads load a state.
     pub load_threads: LoadThreads,
-    /// How often the size of every slice of work is halved.
+    /// How many times the size of every slice of work is halved.
     pub slice_halvings: u32,
 }
 

@@ -32,7 +32,7 @@ use storage::{AppendError, Disk, OsDisk, Wait};
 use crate::executor::shared::{LogRoom, Shared};
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
-use crate::process::signals::{Stop, StopReason};
+use crate::process::signals::Stop;
 use crate::task::notify::Notify;
 use member_store::MemberStore;
 use server_log::{AppendTotals, ServerLog, Synced};
@@ -184,10 +184,10 @@ where
 
     fn stop_on_error(&self, error: &(dyn Error + 'static)) {
         self.report(FromLog::Failed);
-        self.stop.set(StopReason::Fatal(format!(
+        self.stop.abort(format!(
             "{}; no more writes are acknowledged, because the state of the disk is unknown",
             with_cause(error)
-        )));
+        ));
     }
 
     fn report(&self, report: FromLog) {

@@ -81,6 +81,7 @@ impl<H: Host> ExecutorState<H> {
             replica.end(now);
         });
         while !roles.replica().is_drained() && runtime::now() < deadline + END_MARGIN {
+            self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         Ok(())
@@ -115,10 +116,15 @@ impl<H: Host> ExecutorState<H> {
         Ok(())
     }
 
-    /// Waits until the replica has sent `End`.
-    pub(super) async fn wait_for_replica_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
-        if timeout(drain_max + END_MARGIN, ended.wait()).await.is_none() {
-            tracing::warn!("timed out waiting for the replica to stop; stopping anyway");
+    /// Waits until the replica has sent `End`, or another executor has failed.
+    async fn wait_for_replica_end(&self, ended: &Notify, drain_max: Duration) -> Result<(), RunError> {
+        let deadline = runtime::now() + drain_max + END_MARGIN;
+        while timeout(DRAIN_PAUSE, ended.wait()).await.is_none() {
+            self.check_fatal()?;
+            if runtime::now() >= deadline {
+                tracing::warn!("timed out waiting for the replica to stop; stopping anyway");
+                break;
+            }
         }
         self.check_fatal()
     }
@@ -126,7 +132,6 @@ impl<H: Host> ExecutorState<H> {
     fn check_fatal(&self) -> Result<(), RunError> {
         match self.common.stop.reason() {
             Some(StopReason::Fatal(reason)) => Err(RunError::Fatal(reason)),
-            Some(StopReason::DataDirectory(reason)) => Err(RunError::DataDirectory(reason.into())),
             _ => Ok(()),
         }
     }

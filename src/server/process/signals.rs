@@ -9,7 +9,8 @@
 //!
 //! SIGTERM, SIGINT and SIGQUIT behave as in a JVM, which also ignores SIGPIPE. A JVM dies on SIGUSR1 and SIGUSR2.
 //!
-//! A dedicated thread blocks until a signal arrives, so an idle server does not poll. The first reason to stop wins.
+//! A dedicated thread blocks until a signal arrives, so an idle server does not poll. The first reason to stop wins, except
+//! that a failure of the log or of an executor replaces a signal.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
@@ -78,15 +79,13 @@ impl Stop {
 
     /// Sets the reason and wakes all waiters. Returns `false`, and changes nothing, if a reason was already set.
     pub fn set(&self, reason: StopReason) -> bool {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.reason.is_some() {
-            return false;
-        }
-        state.reason = Some(reason);
-        for waker in state.waiting.drain(..) {
-            waker.wake();
-        }
-        true
+        self.set_if(reason, Option::is_none)
+    }
+
+    /// Reports that the log or a whole executor has failed. This replaces a signal, because the orderly shutdown would wait
+    /// for them in vain.
+    pub(crate) fn abort(&self, cause: String) {
+        self.set_if(StopReason::Fatal(cause), |earlier| matches!(earlier, None | Some(StopReason::Signal(_))));
     }
 
     /// Returns the reason to stop, if one has been set.
@@ -111,6 +110,16 @@ impl Stop {
         })
         .await
     }
+
+    fn set_if(&self, reason: StopReason, replaces: fn(&Option<StopReason>) -> bool) -> bool {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !replaces(&state.reason) {
+            return false;
+        }
+        state.reason = Some(reason);
+        state.waiting.drain(..).for_each(Waker::wake);
+        true
+    }
 }
 
 /// Whether the process inherited `signal` as ignored, as under nohup.
@@ -133,5 +142,14 @@ mod tests {
         assert!(stop.set(StopReason::Fatal("disk".to_owned())));
         assert!(!stop.set(StopReason::Signal("SIGTERM")));
         assert_eq!(thread.join().unwrap(), StopReason::Fatal("disk".to_owned()));
+    }
+
+    #[test]
+    fn only_the_first_abort_replaces_a_signal() {
+        let stop = Stop::default();
+        stop.set(StopReason::Signal("SIGTERM"));
+        assert!(!stop.set(StopReason::Fatal("port".to_owned())));
+        ["disk", "executor"].into_iter().for_each(|cause| stop.abort(cause.to_owned()));
+        assert_eq!(stop.reason(), Some(StopReason::Fatal("disk".to_owned())));
     }
 }

@@ -13,7 +13,7 @@ use crate::executor::wiring::{self, Wiring};
 use crate::executor::{ExecutorContext, run_executor};
 use crate::host::Host;
 use crate::link::{LinkSettings, heartbeat};
-use crate::process::signals::{Stop, StopReason};
+use crate::process::signals::Stop;
 
 /// Starts each executor of the plan on its own thread, and the heartbeat thread of a member. Returns when all have ended.
 ///
@@ -72,7 +72,7 @@ fn start<F: Future<Output = Result<(), RunError>> + 'static>(
     main: impl FnOnce() -> F + Send + 'static,
 ) -> Result<ExecutorThread<RunError>, RunError> {
     let stop = stop.clone();
-    let stop_all = move |error: &RunError| _ = stop.set(StopReason::Fatal(with_cause(error)));
+    let stop_all = move |error: &RunError| stop.abort(with_cause(error));
     let (on_create_error, on_start_error) = (stop_all.clone(), stop_all.clone());
     let create = move || create().inspect_err(on_create_error);
     let started = runtime::start_executor(name, create, move || async move { main().await.inspect_err(stop_all) });

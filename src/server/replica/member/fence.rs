@@ -8,7 +8,8 @@
 //! Fences also keep a proxy from taking a session back from its client. The proxy may not know that the client has given up
 //! on their connection, and would send its writes after those of the client's next connection. A move is therefore
 //! refused if the client has resumed the session since the last zxid on the proxy's connection. A standalone server
-//! has no fences, and remembers such a resume only until it restarts.
+//! orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot. They remember a resume in
+//! memory instead. Until the next write, the old and the new connection have seen the same zxid, so neither can be moved.
 //!
 //! Invariant: a session is resumed only after its fence has committed. Every member applies the fence before it serves
 //! under a later leader, and closes its connection unless the fence names it.

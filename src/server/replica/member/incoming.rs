@@ -174,6 +174,9 @@ impl Replica {
 
     /// Handles the buffered input of a connection, until it is used up or must wait.
     fn process_connection(&mut self, id: SocketId, now: Now) {
+        if self.member_mut().has_resigned {
+            return;
+        }
         loop {
             if self.is_blocked(id) {
                 return self.block_connection(id, now);

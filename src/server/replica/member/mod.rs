@@ -163,6 +163,8 @@ pub struct Member {
     /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
     staged: Option<tree::txn::Txn>,
     is_stopping: bool,
+    /// Whether it has left the ensemble for shutdown. It then handles no more packets, because its log is about to end.
+    has_resigned: bool,
     /// The number of links closed because the peer was silent or made no progress.
     suspicions: u64,
     /// The number of learners that this leader dropped for lagging.
@@ -236,6 +238,7 @@ impl Member {
             deferred: VecDeque::new(),
             staged: None,
             is_stopping: false,
+            has_resigned: false,
             suspicions: 0,
             left_behind: 0,
             sync_limit_logged_at: None,
@@ -539,6 +542,7 @@ impl Replica {
             self.member_mut().is_stopping = true;
             self.abandon_suspension("the server is stopping");
             self.drive_peer(now, |peer, clock, out| peer.resign(clock, out));
+            self.member_mut().has_resigned = true;
         }
     }
 
