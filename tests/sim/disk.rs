@@ -244,8 +244,9 @@ impl Disk for SimDisk {
         expect_ready(self.mem.sync_dir(dir))
     }
 
-    /// Returns immediately. Other operations get their turn in the queue without this pause.
-    async fn rest(&self, _time: Duration) {}
+    async fn rest(&self, time: Duration) {
+        runtime::sleep(time).await;
+    }
 
     fn map(&self, path: &Path) -> io::Result<Self::Map> {
         self.mem.map(path)

@@ -121,12 +121,38 @@ fn main() -> ExitCode {
                 wish.bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
             }
             _ => {
-                eprintln!("invalid option: {name} {value}; the options are documented in tests/sim/main.rs");
+                eprintln!("invalid option: {name} {value}; the options are documented in tests/sim/README.md");
                 return ExitCode::from(2);
             }
         }
     }
+    if let Err(problem) = wish.check() {
+        eprintln!("{problem}");
+        return ExitCode::from(2);
+    }
     run(wish)
+}
+
+impl SimOptions {
+    /// Rejects options that would have no effect.
+    fn check(&self) -> Result<(), String> {
+        let needs = [
+            (self.bug.is_some(), "paxos"),
+            (self.mistake.is_some() || self.recipe.is_some(), "recipes"),
+            (self.forges_confirmations || self.trusts_stale_list, "zab"),
+            (self.proxy_bug.is_some(), "proxy"),
+        ];
+        if let Some((_, protocol)) = needs.iter().find(|(is_set, protocol)| *is_set && *protocol != self.protocol) {
+            return Err(format!("this --bug or --recipe requires --protocol {protocol}"));
+        }
+        if self.protocol == "disaster" && matches!(self.profile, Profile::Members | Profile::Wipes) {
+            return Err(format!("--protocol disaster has no profile {}; try chaos", self.profile.name()));
+        }
+        if self.range.seeds == 0 || self.range.first.checked_add(self.range.seeds).is_none() {
+            return Err("--seeds must be at least 1, and the last seed must fit in 64 bits".to_owned());
+        }
+        Ok(())
+    }
 }
 
 fn run(wish: SimOptions) -> ExitCode {
@@ -190,6 +216,7 @@ fn report(failure: &Failure, wish: &SimOptions) {
         CLIENT_BUGS.iter().find(|(_, mistake)| Some(*mistake) == wish.mistake).map(|(name, _)| (*name).to_owned());
     let mistake = mistake.or(wish.proxy_bug.map(|bug| format!("{bug:?}")));
     let mistake = mistake.or(wish.trusts_stale_list.then(|| "TrustsStaleList".to_owned()));
+    let mistake = mistake.or(wish.forges_confirmations.then(|| "ForgedConfirmation".to_owned()));
     let bug =
         wish.bug.map(|bug| format!("{bug:?}")).or(mistake).map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let bug = bug + &wish.recipe.map_or_else(String::new, |recipe| format!(" --recipe {recipe:?}"));

@@ -121,7 +121,7 @@ pub fn first_failure(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) -
     seeds.into_iter().find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).0.err()?)))
 }
 
-/// Runs one seed and converts a panic into an error. The trace of a run that panicked is lost.
+/// Runs one seed and converts a panic into an error. Such a run prints the end of its trace instead of returning it.
 fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> (Result<(), String>, Option<Trace>) {
     match catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))) {
         Ok(outcome) => (outcome.result, Some(outcome.trace)),

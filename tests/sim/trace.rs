@@ -81,6 +81,18 @@ impl Trace {
     }
 }
 
+/// The number of lines that are printed if a run panics.
+const PANIC_TAIL_LINES: usize = 200;
+
+/// A run that panics returns no trace, so its end is printed here.
+impl Drop for Trace {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.tail(PANIC_TAIL_LINES).for_each(|line| println!("{line}"));
+        }
+    }
+}
+
 impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))

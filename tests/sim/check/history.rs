@@ -91,13 +91,11 @@ impl History {
         Ok(())
     }
 
-    /// Returns whether a transaction repeats the request that closed its session. A leader logs the close of a session that
-    /// has ended, as ZooKeeper does, and that has no effect.
+    /// Returns whether a transaction closes a session that has ended. A leader logs that, as ZooKeeper does, and it has no
+    /// effect. The request may be a late one of an earlier connection.
     fn is_repeated_close(&self, txn: &Txn) -> bool {
-        let first = txn.write.and_then(|write| self.txns.get(&self.writes.get(&write.session)?.1));
         matches!(txn.change, Change::SessionEnds(_))
-            && first
-                .is_some_and(|first| first.zxid < txn.zxid && (first.write, first.change) == (txn.write, txn.change))
+            && self.txns.range(..txn.zxid).any(|(_, earlier)| earlier.change == txn.change)
     }
 
     /// Returns the transactions that carry out a client's write.

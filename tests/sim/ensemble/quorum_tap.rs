@@ -15,7 +15,10 @@ pub struct QuorumTap {
     /// Decoded only until the leader has announced its epoch.
     from_leader: Packets,
     epoch: Option<u32>,
-    /// Whether the learner has hidden its history, so that the leader cannot count its promise.
+    /// The epoch that the learner had promised when it connected.
+    accepted: u32,
+    /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise is never
+    /// counted, and is left out.
     pub has_abstained: bool,
 }
 
@@ -46,6 +49,7 @@ impl QuorumTap {
             from_learner: Packets::new(),
             from_leader: Packets::new(),
             epoch: None,
+            accepted: 0,
             has_abstained: false,
         }
     }
@@ -70,9 +74,10 @@ impl QuorumTap {
         let mut promises = Vec::new();
         while let Some(packet) = self.from_learner.next() {
             match packet.kind {
+                kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.accepted = (packet.zxid >> 32) as u32,
                 kind::ACK_EPOCH => {
                     let epoch = self.epoch.expect("the leader has announced its epoch");
-                    self.has_abstained = packet.zxid == 0;
+                    self.has_abstained = packet.zxid == 0 && epoch > self.accepted;
                     promises.push(CheckEvent::Promised { member: self.member, epoch });
                 }
                 kind::ACK => promises.push(CheckEvent::Acknowledged { member: self.member, zxid: packet.zxid as u64 }),

@@ -58,7 +58,12 @@ impl Server {
                 let served = serve(config, plan, stop.clone());
                 Program::new(setup, context, async move {
                     let ended = served.await;
-                    assert!(ended.is_ok() || may_fail, "exits: a server with a healthy disk failed: {ended:?}");
+                    // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
+                    let is_expected = |error: &String| may_fail || error.contains("cannot resolve the host name");
+                    assert!(
+                        ended.as_ref().err().is_none_or(is_expected),
+                        "exits: a server with a healthy disk failed: {ended:?}"
+                    );
                     ended.err().unwrap_or_else(|| STOPPED.to_owned())
                 })
             }

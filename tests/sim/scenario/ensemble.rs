@@ -33,8 +33,6 @@ const BASE_LINES: [&str; 4] = ["tickTime=2000", "initLimit=10", "syncLimit=5", "
 /// The times that those lines set.
 pub const SYNC_LIMIT: Micros = 10 * SECOND;
 pub const INIT_LIMIT: Micros = 20 * SECOND;
-/// The number of trace lines that a failure prints.
-const TAIL_LINES: usize = 150;
 
 /// A test client's session on a simulated connection.
 pub type Session = support::client::Session<SimStream>;
@@ -146,6 +144,11 @@ impl SimEnsemble {
     /// Adds a line to the configuration, for the servers that start from now on.
     pub fn set(&self, line: &str) {
         self.run.borrow_mut().world.setup_mut().deployment.set(line);
+    }
+
+    /// Changes the size of log segments, for the servers that start from now on.
+    pub fn set_segment_kib(&self, segment_kib: u32) {
+        self.run.borrow_mut().world.setup_mut().deployment.segment_kib = segment_kib;
     }
 
     /// Switches the checks off, because the script is about to lose acknowledged writes or epochs.
@@ -303,15 +306,21 @@ impl SimEnsemble {
     pub fn metric(&self, node: NodeId, name: &str) -> i64 {
         value_of(&self.ask(node, "mntr"), name)
     }
+
+    /// Asserts that a server has logged `text`. The run must have been started [with its log](Seed::with_log).
+    #[track_caller]
+    pub fn assert_logged(&self, node: NodeId, text: &str) {
+        let (run, name) = (self.run.borrow(), format!(" n{node} "));
+        let is_logged = run.world.trace().tail(usize::MAX).any(|line| line.contains(&name) && line.contains(text));
+        assert!(is_logged, "n{node} has not logged {text:?}");
+    }
 }
 
 impl Drop for SimEnsemble {
     fn drop(&mut self) {
-        if thread::panicking() {
-            let run = self.run.try_borrow();
-            return run.iter().flat_map(|run| run.world.trace().tail(TAIL_LINES)).for_each(|line| println!("{line}"));
+        if !thread::panicking() {
+            assert_eq!(self.status().into_iter().find_map(|status| status.exit), None, "a server has exited");
         }
-        assert_eq!(self.status().into_iter().find_map(|status| status.exit), None, "a server has exited");
     }
 }
 

@@ -16,7 +16,7 @@ fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
 }
 
 fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
-    ensemble.damage(node, |disk: &MemDisk| drop(Damage::DeletedLog.apply(disk)));
+    ensemble.damage(node, |disk: &MemDisk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
 }
 
 /// Returns three stopped members, of which the last has missed the creation of `/kept`.
@@ -88,7 +88,7 @@ fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
 #[test]
 fn a_member_without_room_for_the_state_pauses_between_attempts() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = stopped_with_one_behind(seed, &[]);
+        let mut ensemble = stopped_with_one_behind(seed.with_log(), &[]);
         damage_log(&ensemble, 0);
         ensemble.spawn(&[0]);
         ensemble.run_for(SECOND);
@@ -98,7 +98,8 @@ fn a_member_without_room_for_the_state_pauses_between_attempts() {
         let attempts = ensemble.status()[0].promises;
         ensemble.lift(full);
         assert_all_have_kept(&ensemble);
-        assert!(attempts <= 12, "{attempts} attempts");
+        assert!((3..=12).contains(&attempts), "{attempts} attempts");
+        ensemble.assert_logged(0, "waits before it tries again");
     });
 }
 
@@ -112,5 +113,21 @@ fn a_damaged_member_exits_if_the_others_are_no_quorum() {
         ensemble.spawn(&[0]);
         let why = ensemble.wait_for_exit(0);
         assert!(why.contains("ringkeeper repair "), "{why}");
+    });
+}
+
+/// Its data could be an import that exists nowhere else. Random runs therefore do not damage such a member.
+#[test]
+fn a_damaged_member_exits_if_it_has_never_joined_its_ensemble() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        ensemble.spawn(&[0]);
+        ensemble.run_for(SECOND);
+        ensemble.terminate(0);
+        let segments = ensemble.files(0, "segment.");
+        ensemble.damage(0, |disk| segments.iter().for_each(|path| disk.remove_unrecorded(path)));
+        ensemble.spawn(&[0]);
+        let why = ensemble.wait_for_exit(0);
+        assert!(why.contains("/data0"), "{why}");
     });
 }

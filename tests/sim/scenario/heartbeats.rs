@@ -116,12 +116,13 @@ fn sessions_expire_with_a_short_suspicion_time() {
 #[test]
 fn a_leader_that_stays_stalled_is_replaced_after_sync_limit() {
     for_seeds(SEEDS, |seed| {
-        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::default());
         let [leader, one, other] = ensemble.roles();
         ensemble.run_for(SECOND);
         let stall = ensemble.stall(leader, "replica");
         let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
         assert!((SYNC_LIMIT - SECOND..SYNC_LIMIT + 2 * SECOND).contains(&took), "it took {took} us");
+        ensemble.assert_logged(leader, "no longer sending heartbeats");
         assert!(ensemble.session(one).set("/", b"", -1).is_ok());
         ensemble.lift(stall);
         assert_ne!(ensemble.wait_for_agreement(), leader);

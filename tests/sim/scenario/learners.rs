@@ -10,14 +10,23 @@ const NODES: usize = 60;
 static VALUE: [u8; 50_000] = [7; 50_000];
 
 /// Returns three voters and an observer with a large state. One `learner` has none of it, and has begun to receive it.
-/// The leader is returned too.
-fn during_a_transfer(seed: Seed, learner: impl Fn(NodeId) -> NodeId) -> (SimEnsemble, NodeId, NodeId) {
+/// Its new log segments have the given size. The leader is returned too.
+fn during_a_transfer(
+    seed: Seed,
+    segment_kib: u32,
+    learner: impl Fn(NodeId) -> NodeId,
+) -> (SimEnsemble, NodeId, NodeId) {
     let settings = Settings { observers: 1, request_len_max: Some(64 << 10), ..Settings::with(&["snapCount=10"]) };
     let mut ensemble = SimEnsemble::start(seed, 3, settings);
     let leader = ensemble.wait_for_agreement();
     let (learner, mut session) = (learner(leader), ensemble.session(leader));
     ensemble.kill(&[learner]);
-    (0..NODES).for_each(|number| _ = session.create(&format!("/n{number}"), &VALUE, 0).expect("it serves"));
+    for number in 0..NODES {
+        session.create(&format!("/n{number}"), &VALUE, 0).expect("it serves");
+        // The leader needs time for its snapshots, after which it purges its log.
+        ensemble.run_for(50 * MILLI);
+    }
+    ensemble.set_segment_kib(segment_kib);
     ensemble.spawn(&[learner]);
     while !ensemble.disk(learner, |disk| disk.paths().iter().any(|path| path.iter().any(|part| part == "history-1"))) {
         assert!(!ensemble.status()[learner].is_serving, "the learner needed no snapshot");
@@ -36,7 +45,7 @@ fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
 #[test]
 fn a_learner_that_does_not_read_does_not_block_the_leader() {
     for_seeds(2, |seed| {
-        let (ensemble, leader, observer) = during_a_transfer(seed, |_| 3);
+        let (ensemble, leader, observer) = during_a_transfer(seed, 512, |_| 3);
         let (before, pause) = (ensemble.status(), ensemble.pause(observer));
         let (mut session, began) = (ensemble.session(leader), ensemble.now());
         (0..50).for_each(|_| _ = session.set("/n0", &VALUE[..10_000], -1).expect("the leader accepts writes"));
@@ -51,7 +60,7 @@ fn a_learner_that_does_not_read_does_not_block_the_leader() {
 #[test]
 fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     for_seeds(2, |seed| {
-        let (ensemble, leader, observer) = during_a_transfer(seed, |_| 3);
+        let (ensemble, leader, observer) = during_a_transfer(seed, 512, |_| 3);
         ensemble.pause(leader);
         assert_has_all_nodes(&ensemble, observer);
     });
@@ -61,7 +70,8 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
 #[test]
 fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_seconds() {
     for_seeds(2, |seed| {
-        let (mut ensemble, leader, follower) = during_a_transfer(seed, |leader| (leader + 1) % 3);
+        // Filling such a segment takes 5 s.
+        let (mut ensemble, leader, follower) = during_a_transfer(seed, 8 << 10, |leader| (leader + 1) % 3);
         ensemble.kill(&[leader]);
         let took = ensemble.wait_until_serving(&[follower]);
         assert!(took < 2 * SECOND, "it took {took} us");

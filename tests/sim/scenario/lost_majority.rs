@@ -42,9 +42,10 @@ fn assert_none_serves(ensemble: &SimEnsemble, time: u64) {
 #[test]
 fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = with_two_wiped(seed);
+        let mut ensemble = with_two_wiped(seed.with_log());
         ensemble.spawn(&[0, 1, 2]);
         assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+        (1..3).for_each(|node| ensemble.assert_logged(node, "has no data but another member does"));
         ensemble.kill(&[2]);
         create_initialize_file(&ensemble, 2);
         ensemble.spawn(&[2]);
@@ -68,9 +69,10 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
 #[test]
 fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::with(&["db.autocreate=false"]));
+        let mut ensemble = SimEnsemble::prepare(seed.with_log(), 3, Settings::with(&["db.autocreate=false"]));
         ensemble.spawn(&[0, 1, 2]);
         assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+        (0..3).for_each(|node| ensemble.assert_logged(node, "does not vote (db.autocreate=false)"));
         ensemble.kill(&[0, 1]);
         (0..2).for_each(|node| create_initialize_file(&ensemble, node));
         ensemble.spawn(&[0, 1]);

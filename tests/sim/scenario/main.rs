@@ -36,10 +36,18 @@ struct Seed {
     detail: Detail,
 }
 
+impl Seed {
+    /// Makes the run keep the servers' log lines, for a scenario that checks what an operator is told.
+    fn with_log(self) -> Seed {
+        Seed { detail: Detail::Notes, ..self }
+    }
+}
+
 /// Runs `scenario` with the seeds from 1 to `count`, or to `RINGKEEPER_SEEDS`. A seed that fails runs again, and prints the
 /// end of its trace.
 fn for_seeds(count: u64, scenario: impl Fn(Seed)) {
     let count = std::env::var("RINGKEEPER_SEEDS").map_or(count, |count| count.parse().expect("it is a number"));
+    assert!(count > 0, "RINGKEEPER_SEEDS must be at least 1");
     for number in 1..=count {
         if catch_unwind(AssertUnwindSafe(|| scenario(Seed { number, detail: Detail::Nothing }))).is_err() {
             println!("seed {number} has failed, and runs again with a trace");

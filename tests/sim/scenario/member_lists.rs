@@ -138,12 +138,39 @@ fn a_damaged_member_keeps_the_list_through_healing() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = grown(seed);
         ensemble.kill(&ALL);
-        ensemble.damage(0, |disk| drop(Damage::DeletedLog.apply(disk)));
+        ensemble.damage(0, |disk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
         assert_no_leader(&mut ensemble, &[0]);
         ensemble.restart(&[2, 3, 4]);
         ensemble.wait_until_serving(&[0]);
         assert_eq!(ensemble.status()[0].damaged_starts, 1);
         ensemble.kill(&ALL);
         ensemble.restart(&[0, 3, 4]);
+    });
+}
+
+/// Regression: the old voter refused the joiner's promise, which it needed, and the joiner could not be elected.
+#[test]
+fn a_joiner_that_is_ahead_of_the_only_voter_does_not_prevent_an_election() {
+    for_seeds(SEEDS, |seed| {
+        let lines = [DYNAMIC[0], DYNAMIC[1], "standaloneEnabled=false"];
+        let settings = Settings { joiners: 1, layout: Some("replica+serve=0/log=1/link=2"), ..Settings::with(&lines) };
+        let mut ensemble = SimEnsemble::prepare(seed, 1, settings);
+        ensemble.restart(&[0]);
+        ensemble.restart(&[1]);
+        let (mut operator, mut writer) = (ensemble.session(0), ensemble.session(0));
+        let joiner = ensemble.pause(1);
+        operator.send(opcode::RECONFIG, &change(Some(&line(1, "participant")), None));
+        ensemble.run_for(20 * MILLI);
+        // Only the joiner logs this write, and the leader never reads its acknowledgements.
+        let log = ensemble.stall(0, "log");
+        writer.send(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done());
+        ensemble.run_for(20 * MILLI);
+        let leader = ensemble.pause(0);
+        ensemble.lift(joiner);
+        ensemble.run_for(20 * MILLI);
+        ensemble.kill(&[0, 1]);
+        [log, leader].into_iter().for_each(|fault| ensemble.lift(fault));
+        ensemble.restart(&[0, 1]);
+        assert_eq!(served_members(&ensemble, 1), 2);
     });
 }

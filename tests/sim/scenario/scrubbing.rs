@@ -83,7 +83,7 @@ fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
 fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one() {
     for_seeds(SEEDS, |seed| {
         // With the log damaged, every restart depends on the snapshot. The session is closed, so that it cannot expire.
-        let (mut server, session) = start_filled(seed, &EAGER);
+        let (mut server, session) = start_filled(seed.with_log(), &EAGER);
         session.close();
         damage_creation(&server, 0, IN_CLOSED);
         server.run_for(HEALING_TIME);
@@ -91,6 +91,7 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 30_000));
         server.run_for(HEALING_TIME);
         assert_eq!((server.metric(0, DAMAGED_FILES), server.files(0, "snapshot.")), (2, snapshots.clone()));
+        server.assert_logged(0, "a chunk's checksum is wrong");
 
         server.session(0).close();
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 0));
@@ -105,7 +106,8 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
 #[test]
 fn a_purge_never_leaves_only_damaged_snapshots() {
     for_seeds(SEEDS, |seed| {
-        let (mut server, mut session) = start_filled(seed, &[EAGER[0], "ringkeeper.scrub.pauseMs=0", "snapCount=2"]);
+        let (mut server, mut session) =
+            start_filled(seed.with_log(), &[EAGER[0], "ringkeeper.scrub.pauseMs=0", "snapCount=2"]);
         while server.files(0, "snapshot.").len() < 4 {
             session.set("/node00", &VALUE, -1).expect("it serves");
             server.run_for(10 * MILLI);
@@ -117,6 +119,7 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
         ["snapCount=100000", "autopurge.purgeInterval=1"].into_iter().for_each(|line| server.set(line));
         server.restart(&[0]);
         server.run_for(HEALING_TIME);
+        server.assert_logged(0, "nothing is purged until the next snapshot");
         assert_survives_kill(&mut server);
     });
 }

@@ -8,9 +8,10 @@ use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{Settings, SimEnsemble};
 use super::{SEEDS, for_seeds};
+use sim::ensemble::server::STOPPED;
 use sim::ensemble::{CLIENT_PORT, ELECTION_PORT, QUORUM_PORT};
 use sim::faults::Fault;
-use sim::schedule::SECOND;
+use sim::schedule::{MILLI, SECOND};
 
 #[test]
 fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_moves() {
@@ -115,4 +116,42 @@ fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write(
             assert!(server.session(0).exists("/", false).expect("the root exists").version as usize >= acknowledged);
         });
     }
+}
+
+/// Regression: a failure after SIGTERM was not recorded, so the server waited for its timeouts and reported another cause.
+#[test]
+fn a_disk_that_fails_during_a_stop_ends_it_at_once() {
+    for_seeds(SEEDS, |seed| {
+        let mut server = SimEnsemble::start(seed, 1, Settings::default());
+        let mut session = server.session(0);
+        server.inject(Fault::SlowDisk { node: 0, times: 200 });
+        server.inject(Fault::FailingSync { node: 0, skip: 0 });
+        session.send(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done());
+        server.run_for(2 * MILLI);
+        let began = server.now();
+        server.inject(Fault::Stop { node: 0 });
+        let cause = server.wait_for_exit(0);
+        assert!(cause.contains("the state of the disk is unknown"), "{cause}");
+        assert!(server.now() - began < SECOND, "it took {} us", server.now() - began);
+    });
+}
+
+/// Regression: the follower went on logging proposals after it had told its log to end. The check `shutdown` reports that.
+#[test]
+fn a_follower_stops_while_the_leader_keeps_proposing() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, follower, _] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        let stall = ensemble.stall(follower, "replica");
+        for _ in 0..50 {
+            session.set("/", b"", -1).expect("it serves");
+        }
+        ensemble.inject(Fault::Stop { node: follower });
+        ensemble.lift(stall);
+        while ensemble.status()[follower].exit.is_none() {
+            session.set("/", b"", -1).expect("it serves");
+        }
+        assert_eq!(ensemble.wait_for_exit(follower), STOPPED);
+    });
 }
