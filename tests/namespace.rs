@@ -48,20 +48,21 @@ impl Namespace {
     /// # Panics
     /// If creating the namespace is not permitted.
     pub fn hold(kind: Kind, script: &str, arguments: &[&OsStr]) -> Self {
+        const AS_USER: [&str; 2] = ["--user", "--map-root-user"];
         Tier::Host.require();
         let is_root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
         let mut command = Command::new("unshare");
         if !is_root {
-            command.args(["--user", "--map-root-user"]);
+            let probe = Command::new("unshare").args(AS_USER).args([kind.option(), "true"]).status();
+            if !probe.is_ok_and(|status| status.success()) {
+                needs::skip("root or user namespaces are required");
+            }
+            command.args(AS_USER);
         }
         command.arg(kind.option()).args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = command.spawn().expect("`unshare` from util-linux is installed");
-        let said = first_line(&mut holder);
-        if said != "held\n" && !is_root {
-            needs::skip("root or user namespaces are required");
-        }
-        assert_eq!(said, "held\n", "`{script}` failed");
+        assert_eq!(first_line(&mut holder), "held\n", "`{script}` failed");
         Self { kind, holder, is_root }
     }
 

@@ -39,6 +39,7 @@ struct Container {
 
 impl Container {
     fn new() -> Container {
+        needs::root();
         let container =
             Container { folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made") };
         run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");

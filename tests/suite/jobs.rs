@@ -189,6 +189,7 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
 /// Without CAP_KILL, root is like a user whose command runs under sudo.
 #[test]
 fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
+    needs::root();
     let (server, place) = (start(Settings::new()), JobDir::new());
     let inner = place.command(&server.connect_string(), "lock /l", "setpriv --reuid=65534 sh work user");
     let mut outer = Command::new("setpriv");
@@ -296,6 +297,7 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
 
 #[test]
 fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
+    needs::root();
     let (server, binary) = (start(Settings::new()), env!("CARGO_BIN_EXE_ringkeeper"));
     let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
     let loader = libraries.split_whitespace().find(|word| word.starts_with('/') && word.contains("/ld-"));

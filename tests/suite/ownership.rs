@@ -9,6 +9,7 @@ use std::time::Duration;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::ensemble::{self, Ensemble};
+use support::needs;
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
 use tempfile::TempDir;
@@ -92,6 +93,7 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
 
 #[test]
 fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
+    needs::root();
     let slow = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], slow);
     // A survivor needs data, and opening a session is a write.

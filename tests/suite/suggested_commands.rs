@@ -74,6 +74,7 @@ fn permissions(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
 /// For a missing directory directly under `/`, the suggestion used to be `sudo chown -R $(id -un) /`.
 #[test]
 fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
+    needs::root();
     let folder = folder();
     let closed = folder.path().join("closed");
     fs::create_dir_all(closed.join("others")).expect("ours");
@@ -101,6 +102,7 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
 /// The files were left by a server that once ran as another user.
 #[test]
 fn the_printed_command_changes_the_owner_of_server_files_only() {
+    needs::root();
     let folder = folder();
     let data_dir = folder.path().join(NASTY);
     let own = data_dir.join("version-2/ringkeeper");

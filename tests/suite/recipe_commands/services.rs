@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use support::needs;
 use support::wait::until;
 
 use super::Scripts;
@@ -40,6 +41,7 @@ fn a_check_that_never_succeeds_is_reported_with_its_exit_status() {
 
 #[test]
 fn a_check_runs_without_proc() {
+    needs::root();
     let scripts = Scripts::new();
     let service = "until $RK discover pick /s 2> /dev/null; do sleep 0.1; done";
     let script = format!("unshare -pf $RK discover register /s --address host --check true -- sh -c '{service}'");
