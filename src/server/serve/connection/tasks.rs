@@ -7,6 +7,8 @@
 //!
 //! Invariant: no borrow of a role is held across an await.
 
+mod secure;
+
 use std::cell::{RefCell, RefMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -31,7 +33,7 @@ use tree::code::Code;
 use super::client_link::ClientLink;
 use super::incoming::{IncomingConnection, PortTlsMode};
 use super::proxy_port::{self, HeaderReader};
-use super::tls::{ClientTlsAcceptor, TlsRejection};
+use super::tls::ClientTlsAcceptor;
 use crate::error::RunError;
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
@@ -243,44 +245,6 @@ impl Connections {
         match greeting {
             None => self.roles.spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
             Some(greeting) => self.roles.spawn_client(move || this.serve_tls(link, id, resume, inbox, greeting)),
-        }
-    }
-
-    /// Serves a connection on a port that requires or allows TLS.
-    async fn serve_tls(
-        self: Rc<Self>,
-        link: Rc<Connection>,
-        id: ConnId,
-        resume: Rc<Notify>,
-        mut inbox: ReceiveBuffer,
-        greeting: PortTlsMode,
-    ) {
-        // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
-        if let Err(refusal) = Box::pin(self.tls_handshake(&link, id, &mut inbox, greeting)).await {
-            self.roles.frontend().report_tls_rejection(id, &refusal);
-            if let TlsRejection::Told(_) = refusal {
-                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
-            }
-            return self.roles.serve(Now::read(), |frontend| frontend.disconnect(id));
-        }
-        serve(Rc::clone(&self.roles), link, id, resume, inbox).await;
-    }
-
-    async fn tls_handshake(
-        &self,
-        link: &Connection,
-        id: ConnId,
-        inbox: &mut ReceiveBuffer,
-        greeting: PortTlsMode,
-    ) -> Result<(), TlsRejection> {
-        let greeter = self.tls_acceptor.as_ref().expect("only a port with TLS has a TLS mode");
-        if greeter.drops_early() && !self.roles.frontend().serves_clients() {
-            return Err(TlsRejection::Gone);
-        }
-        greeter.accept(link, inbox, greeting, &self.shared).await?;
-        match link.peer_certificates().as_deref() {
-            Some([own, ..]) => self.roles.frontend().authenticate_certificate(id, own, greeter.checks_addresses()),
-            _ => Ok(()),
         }
     }
 
