@@ -45,6 +45,9 @@ pub struct Operator {
     bases: BTreeMap<u64, Arc<EnsembleConfig>>,
     /// The configuration with which each server first started on its current disk.
     first: BTreeMap<NodeId, Arc<EnsembleConfig>>,
+    /// For each server whose list was edited to add it again: the version that was in effect then. An edit replaces the
+    /// lists in the data.
+    edited_at: BTreeMap<NodeId, u64>,
     /// An injected bug: servers lose the committed configuration in their data at each start.
     pub trusts_configuration: bool,
     /// The percentage of restarts in which a server gets its first configuration again.
@@ -76,6 +79,7 @@ impl Operator {
             proposed: Vec::new(),
             bases: BTreeMap::new(),
             first: BTreeMap::new(),
+            edited_at: BTreeMap::new(),
             trusts_configuration: false,
             stale_percent: 50,
             files: BTreeMap::new(),
@@ -95,7 +99,10 @@ impl Operator {
         let config = match file.filter(|_| !is_replaced) {
             Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.first[&node]),
             Some(saved) if !was_removed => saved,
-            Some(_) => self.list_for(node, me),
+            Some(_) => {
+                self.edited_at.insert(node, self.current.version());
+                self.list_for(node, me)
+            }
             None => {
                 self.first.insert(node, self.list_for(node, me));
                 Arc::clone(&self.first[&node])
@@ -140,8 +147,10 @@ impl Operator {
     fn check_electorate(&self, node: NodeId, electorate: &Electorate) {
         let Some(base) = electorate.proposed().and_then(|proposed| self.bases.get(&proposed.version())) else { return };
         let committed = electorate.committed();
+        let is_edited = self.edited_at.get(&node) == Some(&base.version())
+            && self.files.get(&node).is_some_and(|file| file.is_same_membership(committed));
         assert!(
-            committed.version() >= base.version() || committed.is_same_membership(base),
+            is_edited || committed.version() >= base.version() || committed.is_same_membership(base),
             "member lists: n{node} votes with the versions {:x?}, but the list in effect may be {:x}",
             electorate.versions(),
             base.version()

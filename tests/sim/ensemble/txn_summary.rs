@@ -27,11 +27,23 @@ pub fn summarize(txn: &Txn, tree: u64, write_ids: Option<&WriteIds>) -> Result<c
     let session = txn.session.to_i64() as u64;
     let is_begin = matches!(txn.op, TxnOp::CreateSession { .. });
     let cxid = txn.cxid.to_i32();
-    let write = (cxid > 0 && !is_begin).then(|| write_ids.resolve(txn.zxid.to_u64(), session, cxid));
+    let write =
+        (cxid > 0 && !is_begin).then(|| write_ids.resolve(txn.zxid.to_u64(), session, cxid, named_write(&txn.op)));
     let change = change(txn, write)?;
     // A rejected request is exempt from session order, because it may come from a connection that has lost the session.
     let write = write.filter(|_| change != Change::Nothing);
     Ok(check::Txn { write, change, ..opaque })
+}
+
+/// Returns the write that an operation's data names.
+fn named_write(op: &TxnOp) -> Option<WriteId> {
+    match op {
+        TxnOp::Create(CreateTxn { data, .. }) | TxnOp::SetData(SetDataTxn { data, .. }) => {
+            frames::write_of(data.as_deref()?)
+        }
+        TxnOp::Multi(ops) => ops.iter().find_map(named_write),
+        _ => None,
+    }
 }
 
 fn change(txn: &Txn, write: Option<WriteId>) -> Result<Change, String> {

@@ -21,8 +21,8 @@ pub struct WriteIds(Rc<RefCell<Table>>);
 struct Table {
     /// Each request and its xid on the wire, by the number in its label.
     sent: Vec<(WriteId, i32)>,
-    /// The last request that each session sent towards a member under an xid.
-    latest: BTreeMap<(Session, i32), WriteId>,
+    /// The requests that each session sent towards a member under an xid, in order.
+    by_xid: BTreeMap<(Session, i32), Vec<WriteId>>,
     resolved: BTreeMap<(Zxid, Session, i32), WriteId>,
 }
 
@@ -31,7 +31,7 @@ impl WriteIds {
     pub fn on_sent(&self, xid: i32, write: WriteId) -> [u8; 8] {
         let table = &mut *self.0.borrow_mut();
         table.sent.push((write, xid));
-        table.latest.insert((write.session, xid), write);
+        table.by_xid.entry((write.session, xid)).or_default().push(write);
         (LABEL_MARK + table.sent.len() as u64 - 1).to_be_bytes()
     }
 
@@ -42,15 +42,17 @@ impl WriteIds {
         let Some(&(write, client_xid)) = number.and_then(|number| table.sent.get(number as usize)) else { return };
         let member_xid = i32::from_be_bytes(*frame.first_chunk().expect("it is longer than its label"));
         if member_xid != client_xid {
-            table.latest.insert((write.session, member_xid), write);
+            table.by_xid.entry((write.session, member_xid)).or_default().push(write);
         }
     }
 
-    /// Returns the write that caused the transaction with this zxid, session and cxid.
-    pub fn resolve(&self, zxid: Zxid, session: Session, cxid: i32) -> WriteId {
+    /// Returns the write that caused the transaction with this zxid, session and cxid. If several were sent under that
+    /// cxid, it is the one `named` in the data, or else the last.
+    pub fn resolve(&self, zxid: Zxid, session: Session, cxid: i32, named: Option<WriteId>) -> WriteId {
         let table = &mut *self.0.borrow_mut();
-        match table.latest.get(&(session, cxid)) {
-            Some(&write) => *table.resolved.entry((zxid, session, cxid)).or_insert(write),
+        let sent = table.by_xid.get(&(session, cxid));
+        match sent.and_then(|sent| named.filter(|named| sent.contains(named)).or(sent.last().copied())) {
+            Some(write) => *table.resolved.entry((zxid, session, cxid)).or_insert(write),
             None => WriteId { session, xid: cxid as Xid },
         }
     }
