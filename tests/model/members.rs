@@ -48,8 +48,6 @@ enum Bug {
     ListNotStored,
     /// The promise of a member counts although its data is in this state.
     PromiseCounts(Data),
-    /// The promise of a joiner with a newer history counts, whatever the other promises show.
-    IgnoresJoiners,
     /// A leader answers a sync without a round of confirmations.
     UnconfirmedSync,
     /// A recovered survivor leads with its old ensemble id.
@@ -253,14 +251,6 @@ impl Members {
         let ids = (0..MEMBERS).filter(|voter| voters >> voter & 1 == 1);
         let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
         (may_lead && ids.clone().all(|voter| self.promise_counts(state.member(voter), &leader))).then_some(())?;
-        let is_ahead =
-            |voter: &u8| state.member(*voter).data == Data::Intact && state.member(*voter).vote() > leader.vote();
-        let ahead: MemberSet = ids.clone().filter(is_ahead).map(|voter| 1 << voter).sum();
-        let others = ((1 << MEMBERS) - 1) & !voters | ahead;
-        let may_have_committed = leader.lists.proposed.is_some_and(|list| Lists::only(list).is_quorum(others));
-        let is_ignored = self.bug == Some(Bug::IgnoresJoiners);
-        (ahead == 0 || (ahead & leader.lists.committed.voters == 0 && (!may_have_committed || is_ignored)))
-            .then_some(())?;
         let epoch = ids.clone().map(|voter| state.member(voter).accepted_epoch).max()? + 1;
         (epoch % EPOCH_GAP <= self.epoch_max && self.is_quorum(leader.lists, voters)).then_some(())?;
         ids.for_each(|voter| state.end_term(voter).accepted_epoch = epoch);
@@ -276,7 +266,7 @@ impl Members {
         let is_survivor = leader.origin == Origin::Seed
             || (leader.origin == Origin::Recovered && self.bug == Some(Bug::SeedNeverEnds));
         let counts = match voter.data {
-            Data::Intact => true,
+            Data::Intact => voter.vote() <= leader.vote(),
             Data::Wiped if is_survivor => true,
             data => self.bug == Some(Bug::PromiseCounts(data)),
         };

@@ -37,17 +37,12 @@ fn growing_and_shrinking_keep_one_history() {
 
 #[test]
 fn replacing_all_voters_keeps_one_history() {
-    assert_safe(REPLACEMENT, 314_135);
+    assert_safe(REPLACEMENT, 306_929);
 }
 
 #[test]
 fn a_change_without_a_joint_quorum_is_found() {
     assert_violates(Members { bug: Some(Bug::NoJointQuorum), ..GROWTH }, ONE_HISTORY);
-}
-
-#[test]
-fn ignoring_the_history_of_joiners_is_found() {
-    assert_violates(Members { bug: Some(Bug::IgnoresJoiners), ..REPLACEMENT }, ONE_HISTORY);
 }
 
 #[test]

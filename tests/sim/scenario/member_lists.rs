@@ -148,29 +148,44 @@ fn a_damaged_member_keeps_the_list_through_healing() {
     });
 }
 
+/// Returns one voter and some joiners, all stopped. All have logged the change that adds the joiners, and only the joiners
+/// have logged the write after it.
+fn stopped_with_joiners_ahead(seed: Seed, joiners: &[NodeId]) -> SimEnsemble {
+    let lines = [DYNAMIC[0], DYNAMIC[1], "standaloneEnabled=false"];
+    let layout = Some("replica+serve=0/log=1/link=2");
+    let mut ensemble =
+        SimEnsemble::prepare(seed, 1, Settings { joiners: joiners.len(), layout, ..Settings::with(&lines) });
+    ensemble.restart(&[0]);
+    ensemble.restart(joiners);
+    let (mut operator, mut writer) = (ensemble.session(0), ensemble.session(0));
+    let pauses: Vec<_> = joiners.iter().map(|node| ensemble.pause(*node)).collect();
+    let joining: Vec<_> = joiners.iter().map(|node| line(*node, "participant")).collect();
+    operator.send(opcode::RECONFIG, &change(Some(&joining.join(",")), None));
+    ensemble.run_for(20 * MILLI);
+    let log = ensemble.stall(0, "log");
+    writer.send(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done());
+    ensemble.run_for(20 * MILLI);
+    // The leader never reads the acknowledgements.
+    let leader = ensemble.pause(0);
+    pauses.into_iter().for_each(|pause| ensemble.lift(pause));
+    ensemble.run_for(20 * MILLI);
+    ensemble.kill(&ensemble.all());
+    [log, leader].into_iter().for_each(|fault| ensemble.lift(fault));
+    ensemble
+}
+
 /// Regression: the old voter refused the joiner's promise, which it needed, and the joiner could not be elected.
 #[test]
 fn a_joiner_that_is_ahead_of_the_only_voter_does_not_prevent_an_election() {
     for_seeds(SEEDS, |seed| {
-        let lines = [DYNAMIC[0], DYNAMIC[1], "standaloneEnabled=false"];
-        let settings = Settings { joiners: 1, layout: Some("replica+serve=0/log=1/link=2"), ..Settings::with(&lines) };
-        let mut ensemble = SimEnsemble::prepare(seed, 1, settings);
-        ensemble.restart(&[0]);
-        ensemble.restart(&[1]);
-        let (mut operator, mut writer) = (ensemble.session(0), ensemble.session(0));
-        let joiner = ensemble.pause(1);
-        operator.send(opcode::RECONFIG, &change(Some(&line(1, "participant")), None));
-        ensemble.run_for(20 * MILLI);
-        // Only the joiner logs this write, and the leader never reads its acknowledgements.
-        let log = ensemble.stall(0, "log");
-        writer.send(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done());
-        ensemble.run_for(20 * MILLI);
-        let leader = ensemble.pause(0);
-        ensemble.lift(joiner);
-        ensemble.run_for(20 * MILLI);
-        ensemble.kill(&[0, 1]);
-        [log, leader].into_iter().for_each(|fault| ensemble.lift(fault));
+        let mut ensemble = stopped_with_joiners_ahead(seed, &[1]);
         ensemble.restart(&[0, 1]);
         assert_eq!(served_members(&ensemble, 1), 2);
     });
+}
+
+/// They may have committed the write, for all that the old voter knows.
+#[test]
+fn joiners_that_are_ahead_and_form_a_quorum_are_not_truncated() {
+    for_seeds(2, |seed| assert_no_leader(&mut stopped_with_joiners_ahead(seed, &[1, 2]), &[0, 1, 2]));
 }
