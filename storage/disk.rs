@@ -249,14 +249,30 @@ pub const fn block_down(len: u64) -> u64 {
 /// # Errors
 /// If the write fails.
 pub async fn write_padded<F: DiskFile>(file: &F, bytes: &[u8], offset: u64) -> io::Result<()> {
-    let len = block_up(bytes.len() as u64) as usize;
-    if len == 0 {
+    if bytes.is_empty() {
         return Ok(());
     }
+    let (buffer, len) = padded(file, bytes);
+    file.write(buffer, len, offset).await
+}
+
+/// Makes `bytes`, which were read at `offset`, durable by writing them again. On a full copy-on-write file system, this
+/// waits for space.
+///
+/// A sync is not enough if the previous process exited because its own sync had failed. Linux then keeps the pages in
+/// the page cache, but marks them clean.
+pub(crate) async fn rewrite<F: DiskFile>(file: &F, bytes: &[u8], offset: u64) -> io::Result<()> {
+    let (buffer, len) = padded(file, bytes);
+    file.write_durable(buffer, len, offset, Wait::Async).await
+}
+
+/// Returns a buffer with `bytes` and zeros up to the end of a block, and that length.
+fn padded<F: DiskFile>(file: &F, bytes: &[u8]) -> (F::Buffer, usize) {
+    let len = block_up(bytes.len() as u64) as usize;
     let mut buffer = file.buffer(len);
     buffer.as_mut()[..bytes.len()].copy_from_slice(bytes);
     buffer.as_mut()[bytes.len()..len].fill(0);
-    file.write(buffer, len, offset).await
+    (buffer, len)
 }
 
 /// Fills `from..to` (multiples of [`BLOCK`]) with zeros, in small slices so that other I/O is not delayed for long.

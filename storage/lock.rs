@@ -10,6 +10,7 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::error::{LockError, is_no_space};
+use crate::os::create_dir_durably;
 
 /// File name of the lock.
 pub const LOCK_NAME: &str = "lock";
@@ -32,7 +33,7 @@ impl DirLock {
             let path = at.to_owned();
             move |source: io::Error| LockError::Io { doing, path, source }
         };
-        std::fs::create_dir_all(dir).map_err(fail("create the directory", dir))?;
+        create_dir_durably(dir).map_err(fail("create the directory", dir))?;
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)

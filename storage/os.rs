@@ -187,7 +187,8 @@ async fn unblock_at<T: Send + 'static>(path: &Path, call: fn(&Path) -> io::Resul
     unblock(move || call(&path)).await
 }
 
-fn create_dir_durably(dir: &Path) -> io::Result<()> {
+/// Creates `dir` and its missing parents, and syncs their names.
+pub(crate) fn create_dir_durably(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
     fs::create_dir_all(dir)?;
     missing.iter().try_for_each(|made| sync_parent(made))?;

@@ -57,7 +57,7 @@ use crate::disk::{Disk, DiskMap, UNREADABLE, block_down, join};
 use crate::error::{OpenError, VisitError};
 use crate::log::{LogOptions, SegmentInfo, State};
 use crate::record::{self, FLAG_CLOSES, Position, SegmentId};
-use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
+use crate::segment::{self, BATCHES_AT, Cursor, Header, HeaderStatus, Next};
 use finish::make_writable;
 pub(crate) use finish::{create, wipe};
 
@@ -125,7 +125,8 @@ pub struct LogScan {
 pub(crate) struct End {
     pub header: Header,
     pub cursor: Cursor,
-    pub tail: Vec<u8>,
+    /// The last batch, from the start of the first block that was written with it.
+    pub last_write: Vec<u8>,
     pub closed: bool,
     /// Whether the last batch holds records.
     pub unproven: bool,
@@ -430,7 +431,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         newer: Option<&Header>,
     ) -> Result<End, LogScanError> {
         let mut cursor = Cursor::start(header);
-        let mut last = (0, 0);
+        let (mut last, mut last_at) = ((0, 0), cursor.offset);
         let cut_at = newer.and_then(Header::cut_at);
         let (bad_offset, torn_end) = loop {
             if cut_at.is_some_and(|cut_at| cursor.offset >= cut_at) {
@@ -440,8 +441,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
                 Next::Batch { batch, records, behind } => {
                     self.visit_records(facts, records, || check_readable(facts, bytes, cursor.offset))?;
                     self.report(behind.offset, false);
+                    (last, last_at) = ((batch.count, batch.flags), cursor.offset);
                     cursor = behind;
-                    last = (batch.count, batch.flags);
                     if batch.flags & FLAG_CLOSES != 0 {
                         break (cursor.offset, None);
                     }
@@ -455,13 +456,15 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         let place = Position { index: facts.index, offset: cursor.offset };
         let is_loss =
             !ends_here && (newer.is_some() || segment::proof_of_loss(bytes, Some(header.home.salt), place).is_some());
-        let tail = bytes[block_down(cursor.offset) as usize..cursor.offset as usize].to_vec();
+        // The segment's header is written with its first batch.
+        let written_from = if last_at == BATCHES_AT { 0 } else { block_down(last_at) };
+        let last_write = bytes[written_from as usize..cursor.offset as usize].to_vec();
         // Check after all reads above, because a lost page looks like the end of the log.
         check_readable(facts, bytes, cursor.offset)?;
         if is_loss {
             return Err(corrupt(facts, bad_offset, cursor.offset, "corrupt batch"));
         }
-        Ok(End { header: *header, cursor, tail, closed, unproven: last.0 > 0, torn_end })
+        Ok(End { header: *header, cursor, last_write, closed, unproven: last.0 > 0, torn_end })
     }
 
     fn visit_records(

@@ -11,8 +11,8 @@
 //! A save writes and syncs the value twice, with the next two numbers: first in the slot that does not hold the newest
 //! value, and then in the other one.
 //!
-//! Invariant: the newest durable value is never overwritten, and a value whose save has returned is in both slots. Damage
-//! to one slot therefore loses nothing. Even numbers are in slot 0, and odd numbers in slot 1.
+//! Invariant: the newest durable value is never overwritten with another, and a value whose save has returned is in both
+//! slots. Damage to one slot therefore loses nothing. Even numbers are in slot 0, and odd numbers in slot 1.
 //!
 //! The file is created under a temporary name, with number 0 meaning that nothing was saved. A save changes neither its
 //! length nor its name, so the directory is synced only when the register is opened.
@@ -21,7 +21,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, OpenMode, Strategy, Wait, write_padded};
+use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, OpenMode, Strategy, Wait, rewrite, write_padded};
 use crate::error::RegisterError;
 use crate::record::{u32_at, u64_at};
 
@@ -48,13 +48,16 @@ pub struct Register<D: Disk> {
     value: RefCell<Option<Vec<u8>>>,
     /// Whether both slots hold that value.
     is_redundant: Cell<bool>,
+    /// Whether this process has written the newest slot, and so knows that it is on the disk.
+    is_written: Cell<bool>,
 }
 
 impl<D: Disk> Register<D> {
     /// Opens the register at `path`, creating it if necessary. Also returns the last saved value, or `None` if there is
     /// none. The directory must exist, and the caller must hold its lock.
     ///
-    /// The value is synced before it is returned, because it may have been in the page cache only.
+    /// The value is synced before it is returned, because it may have been in the page cache only. An existing
+    /// register is not written. Its owner calls [`restore_redundancy`](Register::restore_redundancy) before it acts on the value.
     ///
     /// # Errors
     /// See [`RegisterError`]. A damaged register is not changed.
@@ -84,6 +87,7 @@ impl<D: Disk> Register<D> {
             closed: Cell::new(false),
             value: RefCell::new(slot.value.clone()),
             is_redundant: Cell::new(is_redundant),
+            is_written: Cell::new(false),
         };
         Ok((register, slot.value))
     }
@@ -115,16 +119,23 @@ impl<D: Disk> Register<D> {
             self.number.set(number);
         }
         self.is_redundant.set(true);
+        self.is_written.set(true);
         self.value.replace(Some(value.to_vec()));
         self.closed.set(false);
         Ok(())
     }
 
-    /// Saves the value again if only one slot holds it, because the other is damaged or a save was interrupted.
+    /// Makes both slots on the disk hold the value. One may be damaged, or a save may have been interrupted or have failed.
     ///
     /// # Errors
     /// As [`save`](Register::save).
     pub async fn restore_redundancy(&self) -> Result<(), RegisterError> {
+        if !self.is_written.get() {
+            let (number, mut block) = (self.number.get(), vec![0; BLOCK]);
+            encode(number, self.value().as_deref(), &mut block);
+            rewrite(&self.file, &block, offset_of(number)).await.map_err(RegisterError::io("rewrite", &self.path))?;
+            self.is_written.set(true);
+        }
         match self.value().filter(|_| !self.is_redundant.get()) {
             Some(value) => self.save(&value).await,
             None => Ok(()),

@@ -146,6 +146,8 @@ impl Timeline {
             // A crash left the file without a transaction.
             fs::remove_file(path)?;
         }
+        // The previous process may have died before it synced the name of a new file.
+        sync_dir(&timeline.dir)?;
         Ok(timeline)
     }
 

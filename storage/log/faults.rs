@@ -3,12 +3,14 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::pin::pin;
 
 use futures_lite::future::block_on;
 
+use super::Log;
 use super::tests::{SEGMENT_LEN, expected, open, options, payload, write};
 use crate::error::{AppendError, PrepareError};
-use crate::mem::{Call, MemDisk};
+use crate::mem::{Call, MemDisk, poll_once};
 use crate::segment;
 
 fn path(index: u64) -> PathBuf {
@@ -34,6 +36,54 @@ fn failed_sync_is_permanent_and_never_retried() {
         assert_eq!(log.durable_seq(), 3, "nothing more is acknowledged");
         assert_eq!(open(&disk.crash()).2[..3], expected(1..=3));
     }
+}
+
+/// Regression: the next process found the failed batch in the page cache, and appended to it. Its sync skipped those
+/// pages, so the log on the disk had a hole before acknowledged records.
+#[test]
+fn records_found_after_a_failed_sync_survive_a_power_failure() {
+    // The batches span blocks. At the end of a segment, one sync closes it and a second begins the next.
+    for (batches, skip) in (0..20).flat_map(|batches| [(batches, 0), (batches, 1)]) {
+        let disk = MemDisk::new();
+        let (log, ..) = open(&disk);
+        let mut seqs = 1..;
+        let mut append_batch = || {
+            block_on(log.prepare_next()).unwrap();
+            seqs.by_ref().take(12).for_each(|seq| log.append(seq, &payload(seq)).unwrap());
+        };
+        for _ in 0..batches {
+            append_batch();
+            while log.pending() > 0 {
+                block_on(log.sync()).unwrap();
+            }
+        }
+        append_batch();
+        disk.fail(Call::Sync, skip, 1, io::ErrorKind::Other);
+        while log.pending() > 0 && block_on(log.sync()).is_ok() {}
+        disk.clear_faults();
+
+        let (log, recovered, _) = open(&disk);
+        assert_eq!(open(&disk.crash()).2, expected(1..=recovered.last_seq), "{batches}, {skip}");
+        let last = recovered.last_seq + 2;
+        write(&log, last - 1..=last);
+        assert_eq!(open(&disk.crash()).2, expected(1..=last), "{batches}, {skip}");
+    }
+}
+
+#[test]
+fn opening_waits_until_the_last_batch_can_be_written_again() {
+    let disk = MemDisk::new();
+    let (log, ..) = open(&disk);
+    log.append(1, &payload(1)).unwrap();
+    disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
+    block_on(log.sync()).unwrap_err();
+    disk.copy_on_write();
+    disk.set_free(Some(0));
+    let mut opening = pin!(Log::open(disk.clone(), options(), 0, |_, _| Ok(()), |_, _| ()));
+    assert!(poll_once(opening.as_mut()).is_pending());
+    disk.set_free(None);
+    block_on(opening).unwrap();
+    assert_eq!(open(&disk.crash()).2, expected([1]));
 }
 
 #[test]

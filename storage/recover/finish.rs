@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use super::End;
 use crate::disk::{
-    BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, join, write_padded, write_zeros,
+    BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, join, rewrite, write_padded, write_zeros,
 };
 use crate::error::OpenError;
 use crate::log::{Active, LogOptions, Prepared, SegmentInfo, State};
@@ -43,8 +43,8 @@ pub(crate) async fn create<D: Disk>(
     Ok(())
 }
 
-/// Prepares the log for appending: wipes the torn tail, syncs the recovered data, adopts the next segment if it exists,
-/// and removes the leftovers of a crash.
+/// Prepares the log for appending: wipes the torn tail, makes the last batch durable, adopts the next segment if it
+/// exists, and removes the leftovers of a crash.
 pub(super) async fn make_writable<D: Disk>(
     disk: &D,
     options: &LogOptions,
@@ -54,16 +54,16 @@ pub(super) async fn make_writable<D: Disk>(
     let Header { home, segment_len, .. } = end.header;
     let path = join(&options.dir, &segment::name(home.index));
     let file = disk.open(&path, OpenMode::Existing, options.strategy).await.map_err(OpenError::io("open", &path))?;
+    let written_from = end.cursor.offset - end.last_write.len() as u64;
+    let tail = end.last_write[(block_down(end.cursor.offset) - written_from) as usize..].to_vec();
+    rewrite(&file, &end.last_write, written_from).await.map_err(OpenError::io("rewrite the last batch of", &path))?;
     if let Some(torn_end) = end.torn_end {
-        wipe(&file, &end.tail, end.cursor.offset, torn_end)
-            .await
-            .map_err(OpenError::io("wipe the torn tail of", &path))?;
+        wipe(&file, &tail, end.cursor.offset, torn_end).await.map_err(OpenError::io("wipe the torn tail of", &path))?;
     }
-    // The recovered data may not be durable, if the previous process died between its write and its sync.
+    // This also covers a wipe that the previous process did not live to sync.
     file.sync().await.map_err(OpenError::io("sync", &path))?;
     let (next, spares) = clean_directory(disk, options, &segments, end.closed).await?;
-    let active =
-        Active { file: Rc::new(file), home, segment_len, cursor: end.cursor, closed: end.closed, tail: end.tail };
+    let active = Active { file: Rc::new(file), home, segment_len, cursor: end.cursor, closed: end.closed, tail };
     let mut state = State::new(active, segments, end.unproven);
     state.next = next;
     state.spares = spares;

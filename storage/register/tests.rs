@@ -206,6 +206,33 @@ fn failed_or_dropped_save_closes_it() {
     }
 }
 
+/// Regression: after two failed syncs, both slots had the new value in the page cache, and neither on the disk.
+#[test]
+fn value_found_after_failed_syncs_survives_a_power_failure() {
+    let disk = disk();
+    let (register, _) = open(&disk).unwrap();
+    block_on(register.save(&value(1))).unwrap();
+    disk.fail(Call::Sync, 0, 1, ErrorKind::Other);
+    block_on(register.save(&value(2))).unwrap_err();
+    let (register, _) = open(&disk).unwrap();
+    disk.fail(Call::Sync, 0, 1, ErrorKind::Other);
+    block_on(register.restore_redundancy()).unwrap_err();
+
+    let (register, found) = open(&disk).unwrap();
+    assert_eq!(found, Some(value(2)), "it is in the page cache");
+    block_on(register.restore_redundancy()).unwrap();
+    assert_eq!(open(&disk.crash()).unwrap().1, found);
+}
+
+/// `check-config` opens the registers of a running server.
+#[test]
+fn opening_an_existing_register_writes_nothing() {
+    let disk = disk();
+    block_on(open(&disk).unwrap().0.save(&value(1))).unwrap();
+    disk.fail(Call::Write, 0, 1, ErrorKind::Other);
+    assert_eq!(open(&disk).unwrap().1, Some(value(1)));
+}
+
 #[test]
 fn failed_open_can_be_tried_again() {
     for call in [Call::Open, Call::Write, Call::Allocate, Call::Sync, Call::Rename, Call::SyncDir, Call::Map] {
