@@ -27,6 +27,11 @@ impl Leader {
         if self.phase != Phase::Active && now >= self.deadline {
             self.resigned = Some(match self.phase {
                 Phase::AwaitingHellos => "no quorum connected within initLimit",
+                Phase::AwaitingPromises if self.is_quorum(&self.promised) => {
+                    "voters that an interrupted reconfig adds have a longer log, and may have committed it. Start all \
+                     members of the old and the new list. If they are running, stop them, and run `ringkeeper recover` on \
+                     the member with the highest zxid"
+                }
                 Phase::SavingAccepted | Phase::AwaitingPromises => {
                     "no quorum acknowledged the new epoch within initLimit"
                 }

@@ -187,5 +187,10 @@ fn a_joiner_that_is_ahead_of_the_only_voter_does_not_prevent_an_election() {
 /// They may have committed the write, for all that the old voter knows.
 #[test]
 fn joiners_that_are_ahead_and_form_a_quorum_are_not_truncated() {
-    for_seeds(2, |seed| assert_no_leader(&mut stopped_with_joiners_ahead(seed, &[1, 2]), &[0, 1, 2]));
+    for_seeds(2, |seed| {
+        let mut ensemble = stopped_with_joiners_ahead(seed.with_log(), &[1, 2]);
+        assert_no_leader(&mut ensemble, &[0, 1, 2]);
+        ensemble.run_for(INIT_LIMIT);
+        ensemble.assert_logged(0, "voters that an interrupted reconfig adds have a longer log");
+    });
 }
