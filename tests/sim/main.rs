@@ -1,33 +1,14 @@
-//! Runs seeds in the deterministic simulator.
+//! The simulator's command line. README.md describes the protocols, the profiles and the injected bugs.
 //!
-//! ```text
-//! sim [--protocol zab|disaster|recipes|proxy|overload|paxos] [--seed N] [--seeds N] [--profile NAME] [--jobs N]
-//!     [--story none|notes|messages]
-//! ```
-//!
-//! `zab`, the default, simulates an ensemble of the real server. With `recipes`, its clients use locks, queues and the
-//! other recipes: each kind in turn, or only the one named by `--recipe NAME` (for example `Lock`). With `overload`, they
-//! cause bursts of work, and no faults are injected. With `proxy`, they connect through two proxies. With
-//! `disaster`, most members are lost for good, and the operator uses `recover` or `restore`.
-//!
-//! `--seed N` alone prints the trace of that seed as a timeline. `--story messages` includes every message, and
-//! `--story none` omits the trace. `--seeds N` runs N consecutive seeds and stops at the first failure, which it
-//! shrinks and prints. A run is identified by its protocol, profile, seed and source commit: the same four always give
-//! the same fingerprint.
-//!
-//! `--bug NAME` injects a bug, to demonstrate how it is detected. The bug is in Zab (`ForgedConfirmation`,
-//! `TrustsStaleList`), in Paxos
-//! (`ForgetPromise`), in the proxies (`SkipsSync` and others, see README.md) or in the clients that use recipes (`NoFencing`, `RepeatsBlindly`, `WatchesTheParent`).
-//!
-//! Profiles: calm, crashes, partitions, disks, clocks, elections, failovers, isolation, members, wipes, rolling,
-//! chaos (the default).
+//! A run is identified by its protocol, profile, seed and source commit: the same four always give the same fingerprint.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
-use std::env;
+use std::fmt::Debug;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use clap::{Parser, ValueEnum};
 use client::injected_bug::InjectedClientBug;
 use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::forger::ForgedTrial;
@@ -46,182 +27,172 @@ use sim::trace::Detail;
 /// The number of trace lines printed for a failing seed. The failure is at the end of the trace.
 const TAIL_LINES: usize = 120;
 
-/// The command-line options.
-struct SimOptions {
-    range: Range,
-    profile: Profile,
-    /// The trace detail for a single seed. With many seeds, only the failing seed's trace is printed.
-    detail: Detail,
-    is_single_seed: bool,
-    protocol: &'static str,
-    /// The injected bug: `bug` for Paxos members, `mistake` for recipe clients.
-    bug: Option<Bug>,
-    mistake: Option<ClientBug>,
-    /// The injected bug for Zab members.
-    forges_confirmations: bool,
-    trusts_stale_list: bool,
-    /// The injected bug for proxies.
-    proxy_bug: Option<ProxyBug>,
-    /// If set, only this recipe is used.
-    recipe: Option<Recipe>,
-}
+const DETAILS: [(&str, Detail); 3] =
+    [("none", Detail::Nothing), ("notes", Detail::Notes), ("messages", Detail::Messages)];
 
-/// The bugs that can be injected into recipe clients, by name.
 const CLIENT_BUGS: [(&str, ClientBug); 3] = [
     ("NoFencing", ClientBug::NoFencing),
     ("RepeatsBlindly", ClientBug::Session(InjectedClientBug::RepeatsBlindly)),
     ("WatchesTheParent", ClientBug::Session(InjectedClientBug::WatchesTheParent)),
 ];
 
-fn main() -> ExitCode {
-    let range = Range { first: 1, seeds: 1, jobs: 2 };
-    let mut wish = SimOptions {
-        range,
-        profile: Profile::Chaos,
-        detail: Detail::Notes,
-        is_single_seed: true,
-        protocol: "zab",
-        bug: None,
-        mistake: None,
-        forges_confirmations: false,
-        trusts_stale_list: false,
-        proxy_bug: None,
-        recipe: None,
-    };
-    let mut arguments = env::args().skip(1);
-    while let Some(name) = arguments.next() {
-        let value = arguments.next().unwrap_or_default();
-        let number = || value.parse::<u64>();
-        match (name.as_str(), number(), value.as_str()) {
-            ("--protocol", _, "paxos") => wish.protocol = "paxos",
-            ("--protocol", _, "overload") => wish.protocol = "overload",
-            ("--protocol", _, "zab") => wish.protocol = "zab",
-            ("--protocol", _, "recipes") => wish.protocol = "recipes",
-            ("--protocol", _, "disaster") => wish.protocol = "disaster",
-            ("--protocol", _, "proxy") => wish.protocol = "proxy",
-            ("--bug", _, name) if ProxyBug::from_name(name).is_some() => wish.proxy_bug = ProxyBug::from_name(name),
-            ("--recipe", _, name) if Recipe::ALL.iter().any(|recipe| format!("{recipe:?}") == name) => {
-                wish.recipe = Recipe::ALL.into_iter().find(|recipe| format!("{recipe:?}") == name);
-            }
-            ("--bug", _, name) if CLIENT_BUGS.iter().any(|(known, _)| *known == name) => {
-                wish.mistake = CLIENT_BUGS.iter().find(|(known, _)| *known == name).map(|(_, mistake)| *mistake);
-            }
-            ("--bug", _, "ForgedConfirmation") => wish.forges_confirmations = true,
-            ("--bug", _, "TrustsStaleList") => (wish.trusts_stale_list, wish.profile) = (true, Profile::Members),
-            ("--seed", Ok(number), _) => wish.range.first = number,
-            ("--seeds", Ok(number), _) => (wish.range.seeds, wish.is_single_seed) = (number, false),
-            ("--jobs", Ok(number), _) => wish.range.jobs = number as usize,
-            ("--story", _, "none") => wish.detail = Detail::Nothing,
-            ("--story", _, "notes") => wish.detail = Detail::Notes,
-            ("--story", _, "messages") => wish.detail = Detail::Messages,
-            ("--profile", _, name) if Profile::from_name(name).is_some() => {
-                wish.profile = Profile::from_name(name).unwrap_or(wish.profile);
-            }
-            ("--bug", _, name) if Bug::ALL.iter().any(|bug| format!("{bug:?}") == name) => {
-                wish.bug = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
-            }
-            _ => {
-                eprintln!("invalid option: {name} {value}; the options are documented in tests/sim/README.md");
-                return ExitCode::from(2);
-            }
-        }
-    }
-    if let Err(problem) = wish.check() {
-        eprintln!("{problem}");
-        return ExitCode::from(2);
-    }
-    run(wish)
+/// Runs seeds in the deterministic simulator. See tests/sim/README.md.
+#[derive(Parser)]
+#[command(name = "sim", args_override_self = true)]
+struct Options {
+    /// What to simulate
+    #[arg(long, default_value = "zab")]
+    protocol: Protocol,
+    /// The faults to inject. --protocol overload always uses calm, and --bug TrustsStaleList uses members
+    #[arg(long, default_value = "chaos", value_parser = |name: &str| choose(name, Profile::ALL.map(|it| (it.name(), it))))]
+    profile: Profile,
+    /// The first or only seed
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Run this many consecutive seeds, and stop at the first failure. Without it, one seed runs and prints its trace
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: Option<u64>,
+    /// The number of seeds that run in parallel
+    #[arg(long, default_value_t = 2)]
+    jobs: usize,
+    /// The detail of the trace: none, notes or messages
+    #[arg(long = "story", default_value = "notes", value_parser = |name: &str| choose(name, DETAILS))]
+    detail: Detail,
+    /// Use only this recipe, with --protocol recipes
+    #[arg(long, value_parser = |name: &str| choose(name, Recipe::ALL.map(with_name)))]
+    recipe: Option<Recipe>,
+    /// Inject this bug of the protocol, to see how it is reported
+    #[arg(long)]
+    bug: Option<String>,
 }
 
-impl SimOptions {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Protocol {
+    /// An ensemble with clients that send random requests
+    Zab,
+    /// An ensemble that loses most of its members
+    Disaster,
+    /// An ensemble with clients that use locks, queues and the other recipes
+    Recipes,
+    /// An ensemble behind two proxies
+    Proxy,
+    /// A healthy ensemble under bursts of work
+    Overload,
+    /// Single-decree Paxos
+    Paxos,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum ZabBug {
+    ForgedConfirmation,
+    TrustsStaleList,
+}
+
+fn main() -> ExitCode {
+    let options = Options::parse();
+    options.check().and_then(|()| options.run()).unwrap_or_else(|problem| {
+        eprintln!("error: {problem}");
+        ExitCode::from(2)
+    })
+}
+
+impl Options {
     /// Rejects options that would have no effect.
     fn check(&self) -> Result<(), String> {
-        let needs = [
-            (self.bug.is_some(), "paxos"),
-            (self.mistake.is_some() || self.recipe.is_some(), "recipes"),
-            (self.forges_confirmations || self.trusts_stale_list, "zab"),
-            (self.proxy_bug.is_some(), "proxy"),
-        ];
-        if let Some((_, protocol)) = needs.iter().find(|(is_set, protocol)| *is_set && *protocol != self.protocol) {
-            return Err(format!("this --bug or --recipe requires --protocol {protocol}"));
+        let problem = match self.protocol {
+            _ if self.seed.checked_add(self.seeds.unwrap_or(1)).is_none() => "the last seed must fit in 64 bits",
+            _ if self.recipe.is_some() && self.protocol != Protocol::Recipes => "--recipe requires --protocol recipes",
+            Protocol::Disaster | Protocol::Overload if self.bug.is_some() => "this --protocol has no --bug",
+            Protocol::Disaster if matches!(self.profile, Profile::Members | Profile::Wipes) => {
+                "--protocol disaster does not have this profile; try chaos"
+            }
+            _ => return Ok(()),
+        };
+        Err(problem.to_owned())
+    }
+
+    fn run(self) -> Result<ExitCode, String> {
+        let Options { profile, recipe, .. } = self;
+        Ok(match self.protocol {
+            Protocol::Zab => match self.bug([ZabBug::ForgedConfirmation, ZabBug::TrustsStaleList].map(with_name))? {
+                None => self.play(&EnsembleTrial { profile }),
+                Some(ZabBug::ForgedConfirmation) => self.play(&ForgedTrial { profile }),
+                Some(ZabBug::TrustsStaleList) => Options { profile: Profile::Members, ..self }.play(&StaleListTrial),
+            },
+            Protocol::Disaster => self.play(&DisasterTrial { profile }),
+            Protocol::Recipes => self.play(&RecipeTrial { recipe, profile, mistake: self.bug(CLIENT_BUGS)? }),
+            Protocol::Proxy => {
+                let trial = ProxyTrial::new(profile, self.bug(ProxyBug::ALL.map(with_name))?);
+                let code = self.play(&trial);
+                println!("totals of the proxies: {:?}", trial.into_totals());
+                code
+            }
+            Protocol::Overload => Options { profile: Profile::Calm, ..self }.play(&OverloadTrial),
+            Protocol::Paxos => {
+                self.play(&PaxosTrial { profile, bug: self.bug(Bug::ALL.map(with_name))?.unwrap_or_default() })
+            }
+        })
+    }
+
+    /// Returns the one of the protocol's `bugs` that `--bug` names.
+    fn bug<T: Copy, const N: usize>(&self, bugs: [(impl AsRef<str>, T); N]) -> Result<Option<T>, String> {
+        let Some(name) = &self.bug else { return Ok(None) };
+        choose(name, bugs).map(Some).map_err(|expected| format!("this --protocol has no --bug {name}: {expected}"))
+    }
+
+    fn play(&self, trial: &impl Trial) -> ExitCode {
+        self.seeds.map_or_else(|| self.play_one(trial), |seeds| self.play_range(trial, seeds))
+    }
+
+    /// Runs one seed and prints its trace.
+    fn play_one(&self, trial: &impl Trial) -> ExitCode {
+        let (seed, plan) = (self.seed, trial.plan(self.seed));
+        println!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
+        let outcome = trial.play(seed, plan, self.detail);
+        println!("{}", outcome.trace);
+        let verdict = outcome.result.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
+        let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
+        println!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
+        if outcome.result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    /// Runs a range of seeds and reports the first failure.
+    fn play_range(&self, trial: &impl Trial, seeds: u64) -> ExitCode {
+        let begun = Instant::now();
+        let Summary { played, events, fingerprint, failure } =
+            run_seeds(trial, &Range { first: self.seed, seeds, jobs: self.jobs });
+        let seconds = begun.elapsed().as_secs_f64();
+        let (profile, rate) = (self.profile.name(), played as f64 / seconds);
+        println!(
+            "{profile}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
+        );
+        let Some(failure) = failure else { return ExitCode::SUCCESS };
+        self.report(&failure);
+        ExitCode::FAILURE
+    }
+
+    fn report(&self, failure: &Failure) {
+        let Failure { seed, message, plan, dropped, trace } = failure;
+        if let Some(trace) = trace.as_ref().filter(|_| self.detail > Detail::Nothing) {
+            trace.tail(TAIL_LINES).for_each(|line| println!("{line}"));
         }
-        if self.protocol == "disaster" && matches!(self.profile, Profile::Members | Profile::Wipes) {
-            return Err(format!("--protocol disaster has no profile {}; try chaos", self.profile.name()));
-        }
-        if self.range.seeds == 0 || self.range.first.checked_add(self.range.seeds).is_none() {
-            return Err("--seeds must be at least 1, and the last seed must fit in 64 bits".to_owned());
-        }
-        Ok(())
+        println!("\nFAILED: {message}");
+        println!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
+        let mut options = format!("--protocol {:?} --profile {}", self.protocol, self.profile.name()).to_lowercase();
+        options.extend(self.bug.as_ref().map(|bug| format!(" --bug {bug}")));
+        options.extend(self.recipe.map(|recipe| format!(" --recipe {recipe:?}")));
+        println!("for the full trace, run: sim {options} --seed {seed} --story messages");
     }
 }
 
-fn run(wish: SimOptions) -> ExitCode {
-    match wish.protocol {
-        "paxos" => play(&PaxosTrial { profile: wish.profile, bug: wish.bug.unwrap_or_default() }, &wish),
-        "proxy" => {
-            let trial = ProxyTrial::new(wish.profile, wish.proxy_bug);
-            let code = play(&trial, &wish);
-            println!("totals of the proxies: {:?}", trial.into_totals());
-            code
-        }
-        "disaster" => play(&DisasterTrial { profile: wish.profile }, &wish),
-        "overload" => play(&OverloadTrial, &wish),
-        "recipes" => play(&RecipeTrial { recipe: wish.recipe, profile: wish.profile, mistake: wish.mistake }, &wish),
-        _ if wish.trusts_stale_list => play(&StaleListTrial, &wish),
-        _ if wish.forges_confirmations => play(&ForgedTrial { profile: wish.profile }, &wish),
-        _ => play(&EnsembleTrial { profile: wish.profile }, &wish),
-    }
+/// Returns the value called `name`, or an error that lists the names.
+fn choose<T: Copy, const N: usize>(name: &str, choices: [(impl AsRef<str>, T); N]) -> Result<T, String> {
+    let names = choices.each_ref().map(|(name, _)| name.as_ref());
+    let index = names.iter().position(|known| *known == name);
+    index.map(|index| choices[index].1).ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
-fn play(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
-    if wish.is_single_seed { run_one_seed(trial, wish) } else { run_many_seeds(trial, wish) }
-}
-
-/// Runs one seed and prints its trace.
-fn run_one_seed(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
-    let seed = wish.range.first;
-    let plan = trial.plan(seed);
-    println!("faults of seed {seed}, {}:\n{plan}", wish.profile.name());
-    let outcome = trial.play(seed, plan, wish.detail);
-    println!("{}", outcome.trace);
-    let verdict = outcome.result.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
-    let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
-    println!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
-    if outcome.result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// Runs a range of seeds and reports the first failure.
-fn run_many_seeds(trial: &impl Trial, wish: &SimOptions) -> ExitCode {
-    let begun = Instant::now();
-    let summary = run_seeds(trial, &wish.range);
-    let seconds = begun.elapsed().as_secs_f64();
-    let Summary { played, events, fingerprint, .. } = summary;
-    let (profile, rate) = (wish.profile.name(), played as f64 / seconds);
-    println!(
-        "{profile}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
-    );
-    let Some(failure) = summary.failure else { return ExitCode::SUCCESS };
-    report(&failure, wish);
-    ExitCode::FAILURE
-}
-
-fn report(failure: &Failure, wish: &SimOptions) {
-    let Failure { seed, message, plan, dropped, trace: story } = failure;
-    if let Some(story) = story.as_ref().filter(|_| wish.detail > Detail::Nothing) {
-        story.tail(TAIL_LINES).for_each(|line| println!("{line}"));
-    }
-    println!("\nFAILED: {message}");
-    println!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
-    let mistake =
-        CLIENT_BUGS.iter().find(|(_, mistake)| Some(*mistake) == wish.mistake).map(|(name, _)| (*name).to_owned());
-    let mistake = mistake.or(wish.proxy_bug.map(|bug| format!("{bug:?}")));
-    let mistake = mistake.or(wish.trusts_stale_list.then(|| "TrustsStaleList".to_owned()));
-    let mistake = mistake.or(wish.forges_confirmations.then(|| "ForgedConfirmation".to_owned()));
-    let bug =
-        wish.bug.map(|bug| format!("{bug:?}")).or(mistake).map_or_else(String::new, |bug| format!(" --bug {bug}"));
-    let bug = bug + &wish.recipe.map_or_else(String::new, |recipe| format!(" --recipe {recipe:?}"));
-    let (protocol, profile) = (wish.protocol, wish.profile.name());
-    println!(
-        "for the full trace, run: sim --protocol {protocol} --profile {profile}{bug} --seed {seed} --story messages"
-    );
+/// Pairs a variant with its name in the source code.
+fn with_name<T: Debug>(variant: T) -> (String, T) {
+    (format!("{variant:?}"), variant)
 }

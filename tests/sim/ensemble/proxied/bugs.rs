@@ -43,11 +43,6 @@ impl ProxyBug {
         ProxyBug::BackdatesAuth,
         ProxyBug::TakesSessionBack,
     ];
-
-    /// Returns the bug called `name`, if there is one.
-    pub fn from_name(name: &str) -> Option<ProxyBug> {
-        ProxyBug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
-    }
 }
 
 /// Alters the frames between one session and its members.
