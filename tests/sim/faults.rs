@@ -86,17 +86,13 @@ impl Profile {
             Self::Chaos => "chaos",
         }
     }
-
-    /// The profile called `name`, if there is one.
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|profile| profile.name() == name)
-    }
 }
 
 /// The kind of a crash, which determines what survives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Crash {
-    /// kill -9: the kernel closes the connections and still writes buffered data to disk.
+    /// kill -9: the kernel closes the connections. Unsynced data stays in the page cache, so a later power failure can
+    /// still lose it.
     Process,
     /// A power failure: peers are not notified, and unsynced data may be lost, torn or intact.
     Power,
@@ -262,10 +258,15 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Returns whether the fault makes a disk fail or lose durable data.
-    pub fn harms_disk(&self) -> bool {
-        let fails = matches!(self, Self::FailingSync { .. } | Self::FailingWrite { .. } | Self::FullDisk { .. });
-        fails || matches!(self, Self::Damage { .. } | Self::Crash { how: Crash::Wiped, .. })
+    /// Returns the nodes whose disks the fault makes fail, or damages.
+    pub fn harmed_disks(&self) -> NodeSet {
+        match self {
+            Self::FailingSync { node, .. }
+            | Self::FailingWrite { node, .. }
+            | Self::FullDisk { node }
+            | Self::Damage { node, .. } => 1 << node,
+            _ => 0,
+        }
     }
 
     /// Returns whether the fault is instantaneous, so that its end time is irrelevant.

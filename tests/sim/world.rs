@@ -170,6 +170,8 @@ struct Machine<N: Node> {
     /// The events that arrived while the process was paused.
     held: VecDeque<Event<N::Datagram>>,
     disk: SimDisk,
+    /// Whether a fault or a script may have changed files under the running process.
+    are_files_changed: bool,
     clock: Clock,
     random: Random,
     /// Pending crashes, each as the index of the fault and the disk operation or output count that triggers it.
@@ -229,7 +231,8 @@ impl<N: Node> World<N> {
                     faults: Vec::new(),
                     remedy: None,
                     held: VecDeque::new(),
-                    disk: SimDisk::new(MemDisk::new(), split()),
+                    disk: SimDisk::new(MemDisk::without_history(), split()),
+                    are_files_changed: false,
                     clock: Clock::new(0, random.bits() % (1000 * SECOND), drift_ppm),
                     random: split(),
                     at_operation: None,

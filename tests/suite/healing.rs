@@ -1,6 +1,5 @@
-//! A member with damaged or wrong data fetches the state from the others, and never votes without what it had.
+//! A member with damaged data fetches the state from the others, and never votes without what it had.
 
-mod digests;
 mod image;
 mod matrix;
 mod memory;

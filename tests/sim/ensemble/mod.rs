@@ -115,17 +115,19 @@ pub struct Setup {
     pub usage: Option<RecipeSetup>,
     /// Whether the servers receive forged confirmations, as an injected bug.
     pub forges_confirmations: bool,
-    /// The percentage of restarted servers that find their tree wrong once they serve, and heal.
+    /// The percentage of restarted servers that are told, once they serve, that their tree is wrong.
     pub divergence_percent: usize,
     /// The servers whose files are damaged during the run.
     pub damaged: NodeSet,
-    /// Whether a server may exit with an error, because disks fail or lose their data.
-    pub may_fail: bool,
+    /// Whether a script has given a server a wrong tree.
+    pub may_trees_differ: bool,
+    /// The servers that may exit with an error, because disks fail or lose their data.
+    pub may_fail: NodeSet,
     /// The burst of work that the only client process causes, if any.
     pub burst: Option<Burst>,
     /// The time that a server needs for one unit of work.
     pub unit_cost: Micros,
-    /// The percentage of steps after which an executor waits for a CPU, while its mailboxes fill.
+    /// The percentage of steps before which an executor waits for a CPU, while its mailboxes fill.
     pub preemption_percent: usize,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
@@ -159,7 +161,8 @@ impl Setup {
             forges_confirmations: false,
             divergence_percent: 0,
             damaged: 0,
-            may_fail: true,
+            may_trees_differ: false,
+            may_fail: NodeSet::MAX,
             burst: None,
             unit_cost: 1,
             proxies: None,

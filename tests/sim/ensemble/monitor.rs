@@ -68,6 +68,7 @@ struct State {
     divergence: Divergence,
     /// Whether the log was told to end. Its executor may then exit.
     has_log_ended: bool,
+    may_trees_differ: bool,
 }
 
 /// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
@@ -105,7 +106,7 @@ impl ServerMonitor {
             backup: setup.backup.clone(),
             write_ids: (!setup.is_scripted).then(|| setup.write_ids.clone()),
             divergence_percent: setup.divergence_percent,
-            state: RefCell::default(),
+            state: RefCell::new(State { may_trees_differ: setup.may_trees_differ, ..State::default() }),
         }
     }
 
@@ -186,7 +187,7 @@ impl State {
         let predicted =
             *self.digests.get(&zxid).expect("identical history: a tree has a zxid that was never announced");
         assert!(
-            predicted == digest,
+            predicted == digest || self.may_trees_differ,
             "identical history: {zxid:#x} produced tree digest {digest:x}, but the leader predicted {predicted:x}"
         );
     }

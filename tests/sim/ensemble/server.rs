@@ -25,7 +25,7 @@ use super::quorum_tap::QuorumTap;
 use super::{Process, QUORUM_PORT, Report, Setup, remedy};
 use crate::check::CheckEvent;
 use crate::faults::Fault;
-use crate::network::NodeId;
+use crate::network::{NodeId, contains};
 use crate::stream::StreamId;
 use crate::world::{Context, Event};
 
@@ -51,7 +51,7 @@ impl Server {
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
         let Start { config: members, data_dir, .. } = Server::prepare(setup, context);
         let (config, plan) = setup.deployment.load(context.id(), &members, &data_dir);
-        let (stop, may_fail) = (Stop::default(), setup.may_fail);
+        let (stop, may_fail) = (Stop::default(), contains(setup.may_fail, context.id()));
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
             None => {

@@ -85,7 +85,8 @@ impl EnsembleTrial {
         let operator = is_dynamic.then(|| Rc::new(RefCell::new(Operator::new(servers, Arc::clone(&config)))));
         let mut deployment = Deployment::draw(random);
         deployment.is_standalone = servers == 1 && random.chance(STANDALONE_PERCENT);
-        if is_dynamic {
+        if let Some(operator) = &operator {
+            operator.borrow_mut().stale_percent = random.pick(&[50, 50, 100]);
             // Authorization of reconfig requests is not under test.
             ["reconfigEnabled=true", "skipACL=yes"].into_iter().for_each(|line| deployment.set(line));
         }
@@ -320,7 +321,10 @@ impl EnsembleTrial {
                 setup.damaged |= 1 << node;
             }
         }
-        setup.may_fail = plan.faults.iter().any(|planned| planned.fault.harms_disk());
+        // After a majority was wiped, the members that have data may refuse to join it.
+        if self.profile != Profile::Wipes {
+            setup.may_fail = plan.faults.iter().fold(0, |nodes, planned| nodes | planned.fault.harmed_disks());
+        }
         self.draw_features(&mut Random::new(!seed), &mut setup, nodes);
         if self.profile == Profile::Wipes {
             let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });

@@ -17,7 +17,7 @@ use crate::trace::Fingerprint;
 /// # Errors
 /// If no simulated client could have requested the transaction.
 pub fn summarize(txn: &Txn, tree: u64, write_ids: Option<&WriteIds>) -> Result<check::Txn, String> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(512);
     codec::txn::encode(txn, &mut bytes);
     let mut payload = Fingerprint::default();
     payload.write(&bytes);

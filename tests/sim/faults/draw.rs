@@ -129,6 +129,11 @@ impl FaultPlan {
                     _ => {}
                 }
             }
+            if let Fault::Crash { node, how: Crash::Process, .. } | Fault::FailingSync { node, .. } = fault
+                && random.chance(30)
+            {
+                faults.extend(later_power_failure(random, shape, node, end));
+            }
             faults.push(PlannedFault { begin, end, fault });
         }
         faults.sort_by_key(|planned| planned.begin);
@@ -202,6 +207,13 @@ fn outage(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros) -
     let hit: Vec<NodeId> = (0..shape.servers).filter(|_| random.chance(50)).collect();
     let fault = |node| Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
     hit.into_iter().map(|node| PlannedFault { begin, end, fault: fault(node) }).collect()
+}
+
+/// Plans a power failure for a server that may have restarted with unsynced data in the page cache.
+fn later_power_failure(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
+    let begin = from + random.bits() % (shape.span / 3);
+    let (end, fault) = (begin + 1 + shape.span / 50, Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now });
+    (node < shape.servers && end <= shape.span).then_some(PlannedFault { begin, end, fault })
 }
 
 /// Plans a crash loop, in which a process is killed repeatedly, soon after each start.

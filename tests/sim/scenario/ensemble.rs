@@ -155,6 +155,12 @@ impl SimEnsemble {
     pub fn allow_data_loss(&self) {
         self.run.borrow_mut().observer.checker = None;
     }
+
+    /// Also switches off the comparison of digests, for the servers that start from now on.
+    pub fn allow_different_trees(&self) {
+        self.allow_data_loss();
+        self.run.borrow_mut().world.setup_mut().may_trees_differ = true;
+    }
 }
 
 /// Faults.

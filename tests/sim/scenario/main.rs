@@ -10,6 +10,8 @@ mod ensemble;
 mod observer;
 mod stream;
 
+mod digests;
+mod durability;
 mod elections;
 mod healing;
 mod heartbeats;

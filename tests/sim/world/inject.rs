@@ -26,6 +26,7 @@ impl<N: Node> Machine<N> {
     /// Calls `change` with the machine's files.
     pub(super) fn change_files<T>(&mut self, random: &mut Random, change: impl FnOnce(&MemDisk) -> T) -> T {
         let result = change(self.disk.mem());
+        self.are_files_changed = self.node.is_some();
         if self.node.is_none() {
             // Otherwise a power failure would restore the files, like a change that was never synced.
             self.replace_disk(self.disk.mem().copy(), random);
@@ -180,10 +181,13 @@ impl<N: Node> World<N> {
         let ran = slot.node.take().is_some();
         slot.held.clear();
         (slot.mid_turn, slot.at_operation, slot.aimed) = (None, None, None);
+        let is_changed = std::mem::take(&mut slot.are_files_changed);
         let mem = match how {
-            Crash::Process => slot.disk.mem().copy(),
+            // Damage bypasses the record of operations, so a power failure would undo it after a server has found it.
+            Crash::Process if is_changed => slot.disk.mem().copy(),
+            Crash::Process => slot.disk.mem().clone(),
             Crash::Power => slot.disk.mem().crash_by(self.random.bits()),
-            Crash::Wiped => MemDisk::new(),
+            Crash::Wiped => MemDisk::without_history(),
         };
         slot.replace_disk(mem, &mut self.random);
         if how != Crash::Process {

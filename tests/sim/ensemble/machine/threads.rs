@@ -18,6 +18,10 @@ const LEAD_MAX: Micros = 100;
 const STEP_COST: Micros = 1;
 /// The longest time until a pool runs a call.
 const CALL_DELAY_MAX: usize = 500;
+/// The pools in which servers and proxies look up names.
+const LOOKUP_POOLS: [&str; 2] = ["names", "dns"];
+/// The longest time for a lookup that waits for an unreachable name server.
+const SLOW_LOOKUP_MAX: usize = 1_500_000;
 /// The longest time for which the kernel runs something else instead of an executor.
 const PREEMPTION_MAX: usize = 3000;
 
@@ -37,14 +41,14 @@ pub struct Threads {
     stalled: Vec<&'static str>,
     /// The executors that can take the next step. It is a field only to reuse its memory.
     ready: Vec<usize>,
-    /// The percentage of steps after which an executor is preempted.
+    /// The percentage of steps before which an executor waits for a CPU.
     preemption_percent: usize,
 }
 
 struct Thread {
     name: String,
     executor: SimulatedExecutor,
-    /// The time at which its last step ended.
+    /// The time at which its last step, or its wait for a CPU, ends.
     clock: Micros,
     /// Its earliest timer. Only its own steps change that.
     deadline: Option<Micros>,
@@ -68,7 +72,7 @@ impl Thread {
 }
 
 impl Threads {
-    /// Creates a process without threads. Its executors are preempted after this percentage of their steps.
+    /// Creates a process without threads. Its executors wait for a CPU before this percentage of their steps.
     pub fn new(preemption_percent: usize) -> Threads {
         Threads { preemption_percent, ..Threads::default() }
     }
@@ -82,20 +86,22 @@ impl Threads {
                 (call.run)();
                 continue;
             }
-            let is_ready = |index: &usize| self.executors[*index].next_step(&self.stalled).is_some_and(|at| at <= now);
-            self.ready.clear();
-            self.ready.extend((0..self.executors.len()).filter(is_ready));
+            let next_step = self.find_ready(now);
             if self.ready.is_empty() {
-                return self.next_wake_up(now);
+                let calls = self.pools.values().filter_map(|calls| Some(calls.front()?.due));
+                return calls.chain(next_step).min();
             }
             let index = self.ready[machine.random_below(self.ready.len())];
             let thread = &mut self.executors[index];
-            machine.begin_step(thread.clock.max(now));
-            thread.executor.step();
-            thread.clock = machine.steady() + STEP_COST;
+            thread.clock = thread.clock.max(now);
+            // This comes before the step, so that messages can also cross while an idle executor wakes up.
             if self.preemption_percent > 0 && machine.random_below(100) < self.preemption_percent {
                 thread.clock += machine.random_below(PREEMPTION_MAX) as Micros;
+                continue;
             }
+            machine.begin_step(thread.clock);
+            thread.executor.step();
+            thread.clock = machine.steady() + STEP_COST;
             thread.deadline = thread.executor.next_deadline().map(micros_of);
             if thread.executor.has_ended() {
                 self.executors.remove(index);
@@ -124,17 +130,28 @@ impl Threads {
                     });
                 }
                 Submitted::Call(pool, run) => {
-                    let due = now + machine.random_below(CALL_DELAY_MAX) as Micros;
+                    let has_fault = machine.dns_faults.get() > 0 && LOOKUP_POOLS.contains(&pool);
+                    let is_slow = has_fault && machine.random_below(2) == 0;
+                    let due =
+                        now + machine.random_below(if is_slow { SLOW_LOOKUP_MAX } else { CALL_DELAY_MAX }) as Micros;
                     self.pools.entry(pool).or_default().push_back(Call { due, run });
                 }
             }
         }
     }
 
-    fn next_wake_up(&self, now: Micros) -> Option<Micros> {
-        // A busy executor continues when its work is done, and not as soon as it may, which would take more events.
-        let steps = self.executors.iter().filter_map(|thread| Some(thread.next_step(&self.stalled)?.max(thread.clock)));
-        let calls = self.pools.values().filter_map(|calls| Some(calls.front()?.due));
-        steps.chain(calls).min().map(|at| at.max(now + 1))
+    /// Collects the executors that can take a step at the time `now`. Returns when the first of the others can.
+    fn find_ready(&mut self, now: Micros) -> Option<Micros> {
+        self.ready.clear();
+        let mut first = None;
+        for (index, thread) in self.executors.iter().enumerate() {
+            match thread.next_step(&self.stalled) {
+                Some(at) if at <= now => self.ready.push(index),
+                // A busy executor continues when its work is done, and not as soon as it may, which would take more events.
+                Some(at) => first = Some(at.max(thread.clock).min(first.unwrap_or(Micros::MAX))),
+                None => {}
+            }
+        }
+        first
     }
 }
