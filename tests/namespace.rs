@@ -48,17 +48,16 @@ impl Namespace {
     /// # Panics
     /// If creating the namespace is not permitted.
     pub fn hold(kind: Kind, script: &str, arguments: &[&OsStr]) -> Self {
-        const AS_USER: [&str; 2] = ["--user", "--map-root-user"];
         Tier::Host.require();
         let is_root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
-        let mut command = Command::new("unshare");
-        if !is_root {
-            let probe = Command::new("unshare").args(AS_USER).args([kind.option(), "true"]).status();
-            if !probe.is_ok_and(|status| status.success()) {
-                needs::skip("root or user namespaces are required");
-            }
-            command.args(AS_USER);
+        let as_user: &[&str] = if is_root { &[] } else { &["--user", "--map-root-user"] };
+        // Root in a container usually lacks the capability.
+        let probe = Command::new("unshare").args(as_user).args([kind.option(), "true"]).status();
+        if !probe.is_ok_and(|status| status.success()) {
+            needs::skip("creating namespaces is not permitted");
         }
+        let mut command = Command::new("unshare");
+        command.args(as_user);
         command.arg(kind.option()).args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = command.spawn().expect("`unshare` from util-linux is installed");

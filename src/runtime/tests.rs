@@ -66,6 +66,8 @@ fn auto_uses_glommio_only_for_an_executor_that_polls() {
         let planned = tuning::Executor { roles: vec![Role::Log], pin: Pin::Anywhere, spin_us };
         Executor::planned(&planned, None).unwrap().driver()
     };
+    // On a host without io_uring, these report the cause.
+    Driver::ALL.into_iter().for_each(|driver| drop(executor(driver, 0)));
     assert_eq!((chosen(100), chosen(0)), (Driver::Glommio, Driver::Uring));
 }
 

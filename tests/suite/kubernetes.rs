@@ -13,9 +13,9 @@ use serde_json::Value;
 use support::command::{Finished, run};
 use support::four_letter;
 use support::namespace::{Kind, Namespace};
-use support::peers;
 use support::server::free_address;
 use support::wait::until;
+use support::{needs, peers};
 use tempfile::TempDir;
 
 use crate::commands::binary;
@@ -87,6 +87,7 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Cluster {
+        needs::root();
         let [.., set] = resources();
         assert_eq!(set["spec"]["replicas"], 3);
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");

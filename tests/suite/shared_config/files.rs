@@ -7,6 +7,7 @@ use std::process::Command;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use support::command::run;
 use support::namespace::{Kind, Namespace};
+use support::needs;
 
 use super::{LIMIT, PROGRAM, Place, Running, assert_refused};
 
@@ -101,11 +102,9 @@ fn a_file_keeps_its_acl_and_does_not_inherit_one() {
 
 #[test]
 fn a_file_of_another_user_is_replaced_without_widening_access() {
-    let place = with_template();
     // Only root can give a file away.
-    if attributes(&place, "t").0 != 0 {
-        return;
-    }
+    needs::root();
+    let place = with_template();
     for (gid, mode, expected) in [(1, 0o644, (0, 0, 0o644)), (1, 0o440, (0, 0, 0o400)), (0, 0o440, (0, 0, 0o440))] {
         place.write("out", "");
         chown(place.folder.join("out"), Some(1234), Some(gid)).unwrap();
