@@ -120,6 +120,11 @@ impl ServerMonitor {
         self.state.borrow().divergence == Divergence::Healed
     }
 
+    /// Returns whether this process waits for a leader's state to replace its own.
+    pub fn is_damaged(&self) -> bool {
+        self.state.borrow().divergence == Divergence::Happened
+    }
+
     fn report(&self, report: Report) {
         self.machine.output(Output::Report(report));
     }

@@ -93,6 +93,11 @@ impl Server {
         self.wires.monitor.tree().map(|tree| look(&tree.borrow()))
     }
 
+    /// Returns whether the server has found its data damaged, and has not healed.
+    pub fn is_damaged(&self) -> bool {
+        self.wires.monitor.is_damaged()
+    }
+
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         if let Event::Bytes { conn, bytes } = &event

@@ -14,9 +14,10 @@ use super::client::requests::REQUEST_WEIGHTS;
 use super::deployment::Deployment;
 use super::lineage::LineageChecker;
 use super::operator::Operator;
+use super::server::Server;
 use super::{Process, Setup, frames, line, log_capture};
 use crate::check::{CheckEvent, Path, Session};
-use crate::faults::damage::Damage;
+use crate::faults::damage::{Damage, has_adopted_epoch};
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile, some_of};
 use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
@@ -334,10 +335,23 @@ impl EnsembleTrial {
         let mut judge = EnsembleChecker::new(servers, nodes, plan.quiet_from);
         let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
         let verdict = world.run(&mut judge, BOUND);
+        if verdict.as_ref().is_err_and(|failure| failure.starts_with("liveness")) && needs_operator(&mut world) {
+            return Outcome { result: judge.checks().finish(), trace: world.into_trace() };
+        }
         let verdict = verdict.and_then(|()| judge.check_leadership(LEADER_BOUND));
         let verdict = verdict.and_then(|()| check_end(&world, &mut judge, servers));
         Outcome { result: verdict, trace: world.into_trace() }
     }
+}
+
+/// Returns whether a member is damaged, and the other members with data are no quorum. The ensemble must then wait,
+/// because a member that has never joined looks like one whose disk was wiped.
+fn needs_operator(world: &mut World<Process>) -> bool {
+    let (servers, config) = (world.setup_mut().servers, Arc::clone(&world.setup_mut().config));
+    let is_damaged = |node: &NodeId| world.node(*node).and_then(Process::server).is_some_and(Server::is_damaged);
+    let (damaged, mut intact): (Vec<_>, Vec<_>) = (0..servers).partition(is_damaged);
+    intact.retain(|node| world.with_files(*node, has_adopted_epoch));
+    damaged.len() == 1 && !config.verifier().is_quorum(|sid| intact.contains(&(sid.to_u64() as NodeId - 1)))
 }
 
 /// Checks at the end of a run that all members have the same state, and that it matches the history.

@@ -62,7 +62,8 @@ impl Damage {
     }
 }
 
-fn has_adopted_epoch(disk: &MemDisk) -> bool {
+/// Returns whether the member with this disk has ever joined an ensemble.
+pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
     let read = |path: PathBuf| EpochRecord::decode(&storage::register::peek(disk, &path).ok()??).ok();
     files(disk, "epochs").into_iter().filter_map(read).any(|record| record.epochs.current.to_u32() > 0)
 }

@@ -66,6 +66,21 @@ fn a_member_without_segments_forms_no_quorum_with_one_that_is_behind() {
     forms_no_quorum_with_a_member_that_is_behind(delete_log);
 }
 
+/// The empty member may have been wiped, so the intact one may lack a committed write.
+#[test]
+fn a_damaged_member_and_one_that_has_never_joined_form_no_quorum() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
+        ensemble.restart(&[0, 1]);
+        ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+        ensemble.kill(&[0, 1]);
+        delete_log(&ensemble, 0);
+        ensemble.spawn(&[0, 1, 2]);
+        ensemble.run_for(INIT_LIMIT);
+        assert!(ensemble.status().iter().all(|status| !status.is_serving));
+    });
+}
+
 /// Regression: the healed member went on asking for snapshots, and the promise that comes with that is not counted.
 #[test]
 fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
