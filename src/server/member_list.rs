@@ -10,7 +10,8 @@
 //! may only have been proposed. An edit replaces both.
 //!
 //! Invariant: an edit replaces only the lists that the data had when the edit was first seen. An edited list keeps its
-//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper.
+//! own version, so a newer list that another member reports in an election still wins, as in ZooKeeper. One that is older
+//! than the replaced list does not: its members may have been removed, and could elect a second leader.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -137,11 +138,13 @@ pub async fn save<H: Host>(
 
 /// Returns whether the configured list is an edit that replaces the list with version `stored` in the data.
 pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, stored: u64) -> bool {
-    let configured = parse(membership);
-    let record = Record::parse(disk.read_text(&file(paths, configured.version()))).ok().flatten();
-    record
-        .filter(|record| record.list.version() == configured.version())
-        .is_some_and(|record| !record.list.is_same_membership(&configured) || stored <= record.replaced)
+    Record::of(disk, membership, paths)
+        .is_some_and(|record| !record.list.is_same_membership(&parse(membership)) || stored <= record.replaced)
+}
+
+/// Returns the version of the newest list that an edit of the configured one has replaced, at any start, or 0.
+pub fn replaced_version(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> u64 {
+    Record::of(disk, membership, paths).map_or(0, |record| record.replaced)
 }
 
 /// Records `list`, which has replaced the list with version `replaced` in the data (0 if none).
@@ -149,10 +152,11 @@ pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, st
 /// # Errors
 /// The record could not be read or written. It is then unchanged.
 async fn record(disk: &impl Disk, paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
-    let is_current = |old: &Record| old.list.version() == list.version() && old.list.is_same_membership(&list);
-    match Record::parse(disk.read_text_async(&file(paths, list.version())).await)? {
-        Some(old) if is_current(&old) => Ok(()),
-        _ => Record { list, replaced }.write(disk, paths).await,
+    let old = Record::parse(disk.read_text_async(&file(paths, list.version())).await)?;
+    match old.filter(|old| old.list.version() == list.version()) {
+        Some(old) if old.list.is_same_membership(&list) => Ok(()),
+        // The data may no longer have the list that an earlier edit replaced.
+        old => Record { list, replaced: replaced.max(old.map_or(0, |old| old.replaced)) }.write(disk, paths).await,
     }
 }
 
@@ -173,6 +177,12 @@ struct Record {
 }
 
 impl Record {
+    /// Reads the record that has the configured list's version.
+    fn of(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
+        let record = Record::parse(disk.read_text(&file(paths, membership.version))).ok().flatten();
+        record.filter(|record| record.list.version() == membership.version)
+    }
+
     /// Parses what was read from the file. Returns `None` if it is missing or damaged.
     fn parse(read: io::Result<Vec<u8>>) -> io::Result<Option<Record>> {
         let parse = |bytes: &[u8]| {
@@ -245,6 +255,17 @@ mod tests {
         for version in [0, 5] {
             let dir = tempfile::tempdir().unwrap();
             assert_eq!([TWO, TWO, ONE, ONE].map(|list| is_used(&dir, list, version)), [false, false, true, true]);
+        }
+    }
+
+    #[test]
+    fn the_replaced_version_is_kept_when_the_data_no_longer_has_that_list() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!([TWO, ONE].map(|list| is_used(&dir, list, 0)), [false, true]);
+        for list in [ONE, TWO] {
+            let (config, paths) = configure(&dir, list, 0);
+            apply(&config, &paths, &mut Tree::new(7, Default::default()), &mut None);
+            assert_eq!(replaced_version(&OsDisk::new(), config.membership.as_ref().unwrap(), &paths), 9);
         }
     }
 

@@ -65,11 +65,20 @@ pub struct ElectionSettings {
     pub resend_max_ms: i64,
     /// Whether a newer configuration in a peer's notification is reported to the caller (reconfigEnabled).
     pub takes_newer_config: bool,
+    /// The lowest version of such a configuration. An edited configuration keeps its own version, although this server
+    /// knows that all versions before the one that it replaced are superseded.
+    pub config_version_min: u64,
 }
 
 impl Default for ElectionSettings {
     fn default() -> ElectionSettings {
-        ElectionSettings { settle_ms: 200, resend_min_ms: 200, resend_max_ms: 60_000, takes_newer_config: false }
+        ElectionSettings {
+            settle_ms: 200,
+            resend_min_ms: 200,
+            resend_max_ms: 60_000,
+            takes_newer_config: false,
+            config_version_min: 0,
+        }
     }
 }
 
@@ -168,7 +177,7 @@ pub struct Election {
     foreign: BTreeSet<Sid>,
     /// If this server is empty: the voters that last reported a recovery seed, with that seed.
     survivors: BTreeMap<Sid, HeldData>,
-    /// The version of the newest configuration reported to the caller.
+    /// The version up to which configurations have been reported to the caller, or are too old for that.
     reported_config_version: u64,
     non_voter_replies: u32,
     non_voter_window_end: Millis,
@@ -207,7 +216,7 @@ impl Election {
             epochs: Epochs::default(),
             foreign: BTreeSet::new(),
             survivors: BTreeMap::new(),
-            reported_config_version: 0,
+            reported_config_version: settings.config_version_min.saturating_sub(1),
             non_voter_replies: 0,
             non_voter_window_end: Millis::default(),
             result_waiters: BTreeSet::new(),

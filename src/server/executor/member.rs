@@ -10,8 +10,9 @@ use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 use zab::settings::ZabLimits;
 
-use crate::host::FixedLimits;
+use crate::host::Host;
 use crate::link::messages::ToLink;
+use crate::log::recovery::data_paths::DataPaths;
 use crate::mailbox::Outlet;
 use crate::member_list;
 use crate::process::signals::Stop;
@@ -22,15 +23,16 @@ use crate::replica::member::MemberParts;
 const READ_ONLY_AFTER_MIN_MS: i64 = 2000;
 
 /// Builds the [`MemberParts`] from the configuration.
-pub fn parts(
+pub fn parts<H: Host>(
     config: &Config,
     membership: &Membership,
-    limits: FixedLimits,
+    paths: &DataPaths,
     epochs: Epochs,
     committed: Option<Arc<EnsembleConfig>>,
     link: Outlet<ToLink>,
     stop: Stop,
 ) -> MemberParts {
+    let limits = H::limits();
     let (is_dynamic, serves_read_only) = (config.ensemble.reconfig_enabled, config.local.read_only_mode);
     let members = EnsembleConfig::parse(&membership.text()).expect("the server list was validated");
     let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
@@ -42,6 +44,7 @@ pub fn parts(
         voters_min: member_list::voters_min(membership),
         election: ElectionSettings {
             takes_newer_config: is_dynamic,
+            config_version_min: member_list::replaced_version(&H::disk(), membership, paths),
             resend_min_ms: i64::from(membership.election.notification_min_ms),
             resend_max_ms: i64::from(membership.election.notification_max_ms),
             settle_ms: limits.election_settle_ms,

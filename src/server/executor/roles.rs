@@ -129,7 +129,7 @@ impl<H: Host> ExecutorState<H> {
     ) -> Option<MemberParts> {
         let config = &self.common.config;
         let membership = config.membership.as_ref()?;
-        Some(member::parts(config, membership, H::limits(), epochs, committed, links, self.common.stop.clone()))
+        Some(member::parts::<H>(config, membership, &self.paths, epochs, committed, links, self.common.stop.clone()))
     }
 
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.

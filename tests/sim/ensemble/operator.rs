@@ -29,9 +29,6 @@ use super::line;
 use crate::disk::SimDisk;
 use crate::network::NodeId;
 
-/// The percentage of starts in which a removed server gets an empty disk, when that is safe.
-const REPLACE_PERCENT: usize = 60;
-
 /// The operator, shared by all servers. It learns of configuration changes as the servers report them.
 pub type SharedOperator = Rc<RefCell<Operator>>;
 
@@ -52,6 +49,8 @@ pub struct Operator {
     pub trusts_configuration: bool,
     /// The percentage of restarts in which a server gets its first configuration again.
     pub stale_percent: usize,
+    /// The percentage of starts in which a removed server gets an empty disk, when that is safe.
+    pub replace_percent: usize,
     /// The configuration in each server's file.
     files: BTreeMap<NodeId, Arc<EnsembleConfig>>,
     /// The number of times that each server's disk has been replaced.
@@ -82,6 +81,7 @@ impl Operator {
             edited_at: BTreeMap::new(),
             trusts_configuration: false,
             stale_percent: 50,
+            replace_percent: 60,
             files: BTreeMap::new(),
             replaced,
             learners,
@@ -93,7 +93,7 @@ impl Operator {
         let me = Sid::new(node as u64 + 1);
         let file = self.files.get(&node).cloned();
         let was_removed = file.as_ref().is_some_and(|list| list.member(me).is_none());
-        let is_replaced = was_removed && self.may_replace(node, me) && random.chance(REPLACE_PERCENT);
+        let is_replaced = was_removed && self.may_replace(node, me) && random.chance(self.replace_percent);
         self.replaced[node] += u32::from(is_replaced);
         let data_dir = PathBuf::from(format!("/data{}", self.replaced[node]));
         let config = match file.filter(|_| !is_replaced) {

@@ -146,6 +146,13 @@ impl SimEnsemble {
         self.run.borrow_mut().world.setup_mut().deployment.set(line);
     }
 
+    /// Lets servers restart with the list that they have saved. A removed one gets its line added to the list in effect.
+    pub fn keep_saved_lists(&self) {
+        let mut run = self.run.borrow_mut();
+        let mut operator = run.world.setup_mut().operator.as_ref().expect("there are joiners").borrow_mut();
+        (operator.stale_percent, operator.replace_percent) = (0, 0);
+    }
+
     /// Changes the size of log segments, for the servers that start from now on.
     pub fn set_segment_kib(&self, segment_kib: u32) {
         self.run.borrow_mut().world.setup_mut().deployment.segment_kib = segment_kib;

@@ -114,6 +114,33 @@ fn a_majority_with_stale_files_serves_within_five_seconds() {
     });
 }
 
+/// Regression: the edit replaced the list that had removed the member. It then adopted an older list from a member that had
+/// missed the removal, and the two elected a second leader.
+#[test]
+fn a_member_with_an_edited_list_adopts_none_that_is_older_than_the_one_it_replaced() {
+    for_seeds(SEEDS, |seed| {
+        let lines = [DYNAMIC[0], DYNAMIC[1], "standaloneEnabled=false", "snapCount=2"];
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { joiners: 1, ..Settings::with(&lines) });
+        ensemble.keep_saved_lists();
+        ensemble.restart(&[0, 1, 2]);
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[2]);
+        ensemble.run_for(SECOND);
+        ensemble.session(0).send(opcode::RECONFIG, &change(None, Some("2,3")));
+        ensemble.run_for(SECOND);
+        assert_eq!(served_members(&ensemble, 0), 1);
+        // The second start finds the edit in the record, and no longer in the data.
+        for _ in 0..2 {
+            ensemble.kill(&[0, 1, 2]);
+            assert_no_leader(&mut ensemble, &[1, 2]);
+        }
+
+        ensemble.restart(&[0]);
+        ensemble.wait_until_serving(&[1]);
+        assert_eq!(served_members(&ensemble, 1), 1);
+    });
+}
+
 /// Regression: after an upgrade, members also required a quorum of the list before the last one, long after that had
 /// committed. An earlier release stores no list.
 #[test]
