@@ -19,6 +19,7 @@ use crate::outbox::{Action, Outbox};
 use crate::sync::SyncKind;
 
 use super::handover::RequestFlow;
+use super::lag::Lag;
 
 /// The maximum number of unanswered SYNC requests per learner.
 const SYNCS_MAX: usize = 1 << 16;
@@ -66,8 +67,9 @@ pub struct LearnerHandler {
     pub acked: Zxid,
     /// When `acked` last advanced, or there was nothing to acknowledge.
     pub progress_at: Millis,
-    /// A zxid that it does not have yet, and when that was first observed.
-    lacks: Option<(Zxid, Millis)>,
+    /// Its lag behind the last proposal, and behind the last commit.
+    proposal_lag: Lag,
+    commit_lag: Lag,
     /// How it is synchronised, once that is decided.
     pub sync_kind: Option<SyncKind>,
     /// NEWLEADER was sent.
@@ -119,7 +121,8 @@ impl LearnerHandler {
             sent_commit: Zxid::ZERO,
             acked: Zxid::ZERO,
             progress_at: now,
-            lacks: None,
+            proposal_lag: Lag::default(),
+            commit_lag: Lag::default(),
             sync_kind: None,
             is_asked: false,
             has_taken: false,
@@ -215,17 +218,20 @@ impl LearnerHandler {
         if self.is_observer { self.sent } else { self.acked }
     }
 
-    /// Samples the learner's lag behind `last`. Like ZooKeeper's leader, it tracks one proposal at a time.
+    /// Samples the learner's lag behind the `last` proposal.
     pub fn measure_lag(&mut self, last: Zxid, now: Millis) {
-        let reached = self.reached();
-        if self.lacks.is_none_or(|(zxid, _)| reached >= zxid) {
-            self.lacks = (reached < last).then_some((last, now));
-        }
+        self.proposal_lag.sample(self.reached(), last, now);
     }
 
-    /// Returns how long the learner has lacked the tracked proposal, in ms.
+    /// Returns how long the learner has lacked a proposal, in ms.
     pub fn behind_ms(&self, now: Millis) -> i64 {
-        self.lacks.map_or(0, |(_, since)| now.to_i64() - since.to_i64())
+        self.proposal_lag.duration_ms(now)
+    }
+
+    /// Samples the learner's lag behind `committed`. Returns how long it has lacked a committed transaction, in ms.
+    pub(super) fn measure_staleness(&mut self, committed: Zxid, now: Millis) -> i64 {
+        self.commit_lag.sample(self.reached(), committed, now);
+        self.commit_lag.duration_ms(now)
     }
 
     /// Returns whether the log on disk is being read for this learner.

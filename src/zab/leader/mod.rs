@@ -13,6 +13,7 @@
 mod epoch_wait;
 mod handler;
 mod handover;
+mod lag;
 mod origin;
 mod promises;
 mod reconfig;

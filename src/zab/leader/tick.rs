@@ -119,20 +119,20 @@ impl Leader {
         }
     }
 
-    /// Disconnects learners that lag by more than syncLimit, because they serve stale data. Their clients move to other
-    /// members, and they rejoin after catching up.
+    /// Disconnects learners that have lacked a committed transaction for syncLimit, because they serve stale data. Their
+    /// clients move to other members, and they rejoin after catching up.
     ///
-    /// This happens only while the remaining members are a quorum. If all are slow, as on one shared busy disk, they
-    /// keep serving.
+    /// If all are slow, as on one shared busy disk, the commits are as slow, and they keep serving. No learner is
+    /// disconnected unless the remaining members are a quorum.
     fn drop_laggards(&mut self, history: &History, now: Millis, out: &mut Outbox) {
-        let limit = self.limits.sync_ms;
-        let serving = self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving);
-        serving.for_each(|(_, handler)| handler.measure_lag(history.last(), now));
-        let late = |handler: &LearnerHandler| {
-            Some(handler.behind_ms(now)).filter(|for_ms| handler.is_serving && *for_ms > limit)
-        };
-        let late: Vec<(LinkId, i64)> =
-            self.handlers.iter().filter_map(|(link, handler)| Some((*link, late(handler)?))).collect();
+        let mut late: Vec<(LinkId, i64)> = Vec::new();
+        for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving) {
+            handler.measure_lag(history.last(), now);
+            let for_ms = handler.measure_staleness(self.committed, now);
+            if for_ms > self.limits.sync_ms {
+                late.push((*link, for_ms));
+            }
+        }
         if late.is_empty() {
             return;
         }

@@ -43,3 +43,21 @@ fn slow_followers_are_kept_if_the_quorum_needs_them() {
     fall_behind(&mut world, &[1, 2], 25_000);
     assert_eq!([1, 2, 3].map(|sid| world.nodes[&sid].idled), [0; 3]);
 }
+
+/// Regression: the lag was measured against the proposals. One of two slow followers was disconnected although it had all
+/// that was committed, because its sample was older than the other's.
+#[test]
+fn a_follower_that_has_every_committed_transaction_is_kept() {
+    let mut world = started(3);
+    for (sid, counters) in [(2, 1..=10), (1, 11..=20)] {
+        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
+        counters.for_each(|counter| _ = world.propose(counter));
+        world.run(100);
+    }
+    world.run(3000);
+    // Both then have eleven proposals. Member 1 has lacked the last one since it was sampled, and member 2 is sampled again.
+    (0..11).for_each(|_| _ = world.step_disk(2));
+    world.step_disk(1);
+    world.run(8000);
+    assert_eq!([1, 2, 3].map(|sid| world.nodes[&sid].idled), [0; 3]);
+}
