@@ -1,7 +1,7 @@
 //! An ensemble keeps its leader during large amounts of work, and its metrics show that no turn was long.
 
 use support::client::Handshake;
-use support::wire::{Writer, length, opcode};
+use support::wire::{Writer, frame, length, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::{Seed, for_seeds};
@@ -79,5 +79,28 @@ fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() 
         assert_eq!(ensemble.metric(leader, "zk_watch_count"), 0);
         assert_short_turns(&ensemble, leader, WATCHES as i64 / 2);
         assert_eq!(ensemble.status(), before);
+    });
+}
+
+/// Regression: only a complete request kept a session alive. A busy server needs several rounds to read a large one, and the
+/// client's pings wait behind it.
+#[test]
+fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles() {
+    const PART: usize = 16 << 10;
+    for_seeds(2, |seed| {
+        let (ensemble, leader) = start(seed, None);
+        let handshake = Handshake { timeout_ms: 4000, ..Handshake::default() };
+        let [mut steady, mut trickling] = [(); 2].map(|()| ensemble.session_with(leader, &handshake));
+        let header = Writer::new().int(1).int(opcode::SET_DATA);
+        let request = frame(&header.string("/").buffer(Some(&[0; 3 * PART])).int(-1).done());
+        for (part, few_bytes) in request.chunks(PART).zip(request.chunks(8)) {
+            if ensemble.metric(leader, "zk_global_sessions") == 2 {
+                trickling.connection().send(few_bytes);
+            }
+            steady.connection().send(part);
+            ensemble.run_for(5 * SECOND / 2);
+        }
+        assert_eq!(steady.receive_reply().expect("the connection stays open").err, 0);
+        assert_eq!(ensemble.metric(leader, "zk_global_sessions"), 1);
     });
 }

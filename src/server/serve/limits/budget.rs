@@ -18,7 +18,7 @@ use net::buffer::{BLOCK_BYTES, ReceiveBuffer};
 use super::backpressure::{PauseCause, ReadPass};
 use crate::mailbox::messages::ConnId;
 use crate::metrics::Counter;
-use crate::serve::connection::{Conn, Progress};
+use crate::serve::connection::{Conn, Phase, Progress};
 use crate::serve::queue::Wait;
 use crate::serve::{Frontend, ReaderAction};
 use crate::task::clock::Now;
@@ -168,7 +168,12 @@ impl Frontend {
             return ReaderAction::Receive;
         }
         let is_admitted = !turn.is_served && claimed <= conn.received_bytes;
+        // A busy server needs several rounds to read a large request, and the client's pings wait behind it.
+        let is_advancing = conn.phase == Phase::Serving && arrived / BLOCK_BYTES > conn.arrived_bytes / BLOCK_BYTES;
         (conn.received_bytes, conn.arrived_bytes) = (arrived, arrived);
+        if is_advancing {
+            self.touch(id, now);
+        }
         let is_large = claimed > BLOCK_BYTES && !is_admitted;
         if is_large && (self.is_memory_short() || self.has_to_queue(PauseCause::Memory, turn)) {
             self.update_memory_usage(id);
