@@ -7,6 +7,9 @@
 //! one to leave deletes it together with its own znode, so that the next group does not see it. A `ready` left behind
 //! by a crashed group is ignored.
 //!
+//! A client gives up a session before the server expires it. If a participant's znode still exists in its next session,
+//! it replaces that znode, so that it is not counted twice.
+//!
 //! kazoo deletes `ready` as soon as it starts to leave, possibly while other participants are still entering. A
 //! participant therefore watches `ready` before it arrives, and deletes a `ready` that it created for the second time.
 //! Both guards need the zxid of the watch event, which ZooKeeper sends only since 3.9. They do not cover a lost
@@ -20,7 +23,7 @@ use client::znodes::{CreateMode, delete};
 use ids::Millis;
 use tree::code::Code;
 
-use crate::ephemerals::{Ephemerals, uuid};
+use crate::ephemerals::{Cleanup, Ephemerals, uuid};
 
 /// The znode that lets all participants enter a double barrier.
 const READY: &str = "ready";
@@ -74,6 +77,20 @@ pub struct DoubleBarrier {
     owner: String,
 }
 
+/// A waiting participant's znode, which can outlast a session of its client.
+struct Arrival {
+    path: String,
+    /// The zxid of the znode's first creation, once that is known.
+    czxid: Option<i64>,
+    cleanup: Cleanup,
+}
+
+enum WaitOutcome {
+    Admitted,
+    TimedOut,
+    SessionEnded,
+}
+
 impl DoubleBarrier {
     /// Creates a handle for a barrier with `members` participants.
     pub fn new(client: &Client, path: &str, members: u32, owner: &str) -> DoubleBarrier {
@@ -89,6 +106,9 @@ impl DoubleBarrier {
     ///
     /// # Errors
     /// If the server rejects a request.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, or after an error, the participant withdraws in the background.
     pub async fn enter(&self, give_up: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let (client, ready) = (&self.client, self.ready());
         let events = client.events();
@@ -100,51 +120,98 @@ impl DoubleBarrier {
                 .collect()
         };
         client.prepare_lease();
+        let mut arrival = self.new_arrival();
         loop {
             // Set the watch first, because our arrival may complete the group.
-            client.exists(&ready, true).await?;
-            let path = format!("{}/{}", self.path, uuid([client.random(), client.random()]));
-            let Some(place) = Ephemerals::announce(client, &path, self.owner.as_bytes()).await? else { continue };
-            // A `ready` that was created before we arrived belongs to an earlier group.
-            let mut saw_ready = creations().iter().any(|zxid| place.token() < *zxid);
-            while client.session() == Some(place.session()) {
-                let happened = client.change_count();
-                // Check the events too, because a participant may have entered, left and deleted `ready` before we read
-                // it.
-                saw_ready |= !creations().is_empty();
-                let opened = client.exists(&ready, true).await?;
-                if saw_ready || opened.is_some_and(|opened| place.token() < opened.czxid) {
-                    return Ok(Some(place));
-                }
-                if let Some(opened) = opened {
-                    if self.is_occupied(opened.czxid).await? {
+            let opened = client.exists(&ready, true).await?.map(|stat| stat.czxid);
+            if let Some(place) = Ephemerals::announce(client, &arrival.path, self.owner.as_bytes()).await? {
+                let arrived = *arrival.czxid.get_or_insert(place.token());
+                // A `ready` that was created before we arrived belongs to an earlier group.
+                let saw_ready = opened.into_iter().chain(creations()).any(|zxid| arrived < zxid);
+                match self.wait_for_group(place.session(), arrived, saw_ready, &creations, give_up).await? {
+                    WaitOutcome::Admitted => {
+                        arrival.cleanup.disarm();
                         return Ok(Some(place));
                     }
-                    // All participants that this `ready` admitted have crashed.
-                    client.remove(&ready).await?;
-                    continue;
-                }
-                let here = client.children(&self.path, false).await?.map_or(0, |children| children.len());
-                if here >= self.members as usize {
-                    match client.create(&ready, &[], CreateMode::Persistent).await {
-                        Ok((_, ours)) => {
-                            saw_ready = true;
-                            // A kazoo participant that has already deleted `ready` would mistake this one for a
-                            // participant, and wait for it to leave.
-                            if creations().iter().any(|zxid| (place.token()..ours.czxid).contains(zxid)) {
-                                client.remove(&ready).await?;
-                            }
-                        }
-                        Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
-                            return Err(ClientError::refused(code, &ready));
-                        }
-                        Err(_) => {}
+                    WaitOutcome::TimedOut => {
+                        arrival.cleanup.disarm();
+                        self.withdraw(&place).await;
+                        return Ok(None);
                     }
-                } else if !client.wait_for_change_until(happened, give_up).await {
-                    place.remove().await;
-                    return Ok(None);
+                    WaitOutcome::SessionEnded => {}
                 }
             }
+            client.sync(&arrival.path).await?;
+            match client.exists(&arrival.path, false).await? {
+                Some(stat) => arrival.czxid = arrival.czxid.or(Some(stat.czxid)),
+                // A group that is leaving may still wait for that name.
+                None if arrival.czxid.is_some() => arrival = self.new_arrival(),
+                // The previous session's create may still take effect.
+                None => {}
+            }
+        }
+    }
+
+    /// Waits for `ready`, or creates it, as the participant that has arrived with the transaction `arrived`.
+    async fn wait_for_group(
+        &self,
+        session: i64,
+        arrived: i64,
+        mut saw_ready: bool,
+        creations: impl Fn() -> Vec<i64>,
+        give_up: Option<Millis>,
+    ) -> Result<WaitOutcome, ClientError> {
+        let (client, ready) = (&self.client, self.ready());
+        while client.session() == Some(session) {
+            let happened = client.change_count();
+            // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.
+            saw_ready |= !creations().is_empty();
+            let opened = client.exists(&ready, true).await?;
+            if saw_ready || opened.is_some_and(|opened| arrived < opened.czxid) {
+                return Ok(WaitOutcome::Admitted);
+            }
+            if let Some(opened) = opened {
+                if self.is_occupied(opened.czxid).await? {
+                    return Ok(WaitOutcome::Admitted);
+                }
+                // All participants that this `ready` admitted have crashed.
+                client.remove(&ready).await?;
+                continue;
+            }
+            let here = client.children(&self.path, false).await?.map_or(0, |children| children.len());
+            if here >= self.members as usize {
+                match client.create(&ready, &[], CreateMode::Persistent).await {
+                    Ok((_, ours)) => {
+                        saw_ready = true;
+                        // A kazoo participant that has already deleted `ready` would mistake this one for a participant,
+                        // and wait for it to leave.
+                        if creations().iter().any(|zxid| (arrived..ours.czxid).contains(zxid)) {
+                            client.remove(&ready).await?;
+                        }
+                    }
+                    Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
+                        return Err(ClientError::refused(code, &ready));
+                    }
+                    Err(_) => {}
+                }
+            } else if !client.wait_for_change_until(happened, give_up).await {
+                return Ok(WaitOutcome::TimedOut);
+            }
+        }
+        Ok(WaitOutcome::SessionEnded)
+    }
+
+    fn new_arrival(&self) -> Arrival {
+        let path = format!("{}/{}", self.path, uuid([self.client.random(), self.client.random()]));
+        Arrival { cleanup: Cleanup::remove_in_any_session(&self.client, &path), path, czxid: None }
+    }
+
+    /// Deletes a participant's znode. If its session was given up, the next session does that in the background.
+    async fn withdraw(&self, place: &Ephemerals) {
+        let cleanup = Cleanup::remove_in_any_session(&self.client, &place.paths()[0]);
+        place.remove().await;
+        if place.has_session() {
+            cleanup.disarm();
         }
     }
 
@@ -178,14 +245,14 @@ impl DoubleBarrier {
                 (Some(_), [_]) => {
                     // The multi fails if a kazoo client left first and already deleted `ready`.
                     if client.multi(vec![delete(place.paths()[0].as_str()), delete(self.ready())]).await.is_err() {
-                        place.remove().await;
+                        self.withdraw(place).await;
                     }
                     return Ok(());
                 }
                 // The lowest participant stays until all others are gone.
                 (Some(0), [.., highest]) => highest,
                 (Some(_), [lowest, ..]) => {
-                    place.remove().await;
+                    self.withdraw(place).await;
                     lowest
                 }
                 (None, [lowest, ..]) => lowest,

@@ -37,6 +37,14 @@ pub(super) struct Cleanup {
 }
 
 impl Cleanup {
+    /// Returns a cleanup that deletes `path` in the current or a later session. No other client may use that name.
+    pub fn remove_in_any_session(client: &Client, path: &str) -> Cleanup {
+        let (background, path) = (client.for_background(), path.to_owned());
+        // If the delete fails, the znode stays until the server expires its session.
+        let task = Box::pin(async move { drop(background.remove(&path).await) });
+        Cleanup { client: client.clone(), task: Some(task) }
+    }
+
     pub fn disarm(mut self) {
         self.task = None;
     }

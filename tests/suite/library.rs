@@ -1,5 +1,6 @@
 //! The client library, used as another Rust program would use it.
 
+mod barriers;
 #[path = "../../docs/examples/lock.rs"]
 mod lock_example;
 mod locks;

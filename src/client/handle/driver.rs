@@ -50,6 +50,15 @@ impl Client {
         Tasks { spawned, running: Vec::new() }
     }
 
+    /// Returns a future that runs the client's background tasks, and never ends. It is for a driver outside this crate.
+    pub fn run_tasks(&self) -> impl Future<Output = ()> + use<> {
+        let mut tasks = self.take_tasks();
+        std::future::poll_fn(move |context| {
+            tasks.poll(context);
+            Poll::Pending
+        })
+    }
+
     /// Calls a method of the core with the current time, and dispatches the resulting actions.
     pub fn with_core<T>(&self, act: impl FnOnce(&mut Core, Millis, &mut Vec<Action>) -> T) -> T {
         self.shared.update(|session| session.with_core(act))

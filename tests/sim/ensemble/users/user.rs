@@ -46,6 +46,7 @@ impl User {
         let told = EventSink { events: Rc::new(RefCell::default()), is_quiet: Rc::new(Cell::new(false)) };
         let mut tasks = Tasks::default();
         tasks.spawn(run_workload(usage, context.id(), client.clone(), told.clone()));
+        tasks.spawn(client.run_tasks());
         let mut user = User { client, tasks, conn: None, sink: told, alarm: None, timer: 0 };
         user.run(context);
         user
