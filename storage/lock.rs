@@ -70,6 +70,8 @@ fn read_pid(file: &mut File) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]
@@ -89,6 +91,25 @@ mod tests {
         std::fs::write(dir.path().join(LOCK_NAME), "999999\n").unwrap();
         DirLock::take(dir.path()).unwrap();
         assert_eq!(std::fs::read_to_string(dir.path().join(LOCK_NAME)).unwrap(), format!("{}\n", std::process::id()));
+    }
+
+    /// Regression: the sync of the new name failed, because it opens the parent for reading.
+    #[test]
+    fn directory_is_created_in_a_parent_that_is_not_readable() {
+        let parent = tempfile::tempdir().unwrap();
+        let set_mode = |mode| std::fs::set_permissions(parent.path(), PermissionsExt::from_mode(mode)).unwrap();
+        set_mode(0o333);
+        let dir = parent.path().join("data");
+        let taken = std::thread::spawn(move || {
+            // Root can read any directory.
+            if rustix::process::geteuid().is_root() {
+                rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534)).unwrap();
+            }
+            DirLock::take(&dir)
+        });
+        let taken = taken.join().unwrap();
+        set_mode(0o700);
+        taken.unwrap();
     }
 
     #[test]

@@ -191,10 +191,11 @@ async fn unblock_at<T: Send + 'static>(path: &Path, call: fn(&Path) -> io::Resul
 pub(crate) fn create_dir_durably(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
     fs::create_dir_all(dir)?;
-    missing.iter().try_for_each(|made| sync_parent(made))?;
-    match sync_parent(dir) {
+    match missing.iter().copied().chain([dir]).try_for_each(sync_parent) {
         // The parent is not accessible to us, so the creator of `dir` is responsible for syncing it.
-        Err(error) if missing.is_empty() && error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && missing.is_empty() => Ok(()),
+        // A directory that we may write but not read cannot be opened, so its whole file system is synced.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(rustix::fs::syncfs(fs::File::open(dir)?)?),
         synced => synced,
     }
 }

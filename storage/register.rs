@@ -131,10 +131,14 @@ impl<D: Disk> Register<D> {
     /// As [`save`](Register::save).
     pub async fn restore_redundancy(&self) -> Result<(), RegisterError> {
         if !self.is_written.get() {
+            if self.closed.replace(true) {
+                return Err(RegisterError::Closed);
+            }
             let (number, mut block) = (self.number.get(), vec![0; BLOCK]);
             encode(number, self.value().as_deref(), &mut block);
             rewrite(&self.file, &block, offset_of(number)).await.map_err(RegisterError::io("rewrite", &self.path))?;
             self.is_written.set(true);
+            self.closed.set(false);
         }
         match self.value().filter(|_| !self.is_redundant.get()) {
             Some(value) => self.save(&value).await,

@@ -217,6 +217,8 @@ fn value_found_after_failed_syncs_survives_a_power_failure() {
     let (register, _) = open(&disk).unwrap();
     disk.fail(Call::Sync, 0, 1, ErrorKind::Other);
     block_on(register.restore_redundancy()).unwrap_err();
+    assert!(matches!(block_on(register.restore_redundancy()), Err(RegisterError::Closed)));
+    assert!(matches!(block_on(register.save(&value(3))), Err(RegisterError::Closed)));
 
     let (register, found) = open(&disk).unwrap();
     assert_eq!(found, Some(value(2)), "it is in the page cache");
