@@ -33,6 +33,8 @@ pub struct EnsembleChecker {
     closing: BTreeSet<Session>,
     /// The sessions that have seen a transaction which `recover` or `restore` has lost, each with the last one.
     misled: BTreeMap<Session, Zxid>,
+    /// The new sessions whose client has presented such a transaction from an earlier session, and has had no reply since.
+    inherited_loss: BTreeSet<Session>,
     /// Whether each client has finished its work after the last fault.
     finished: Vec<bool>,
     /// The members that act as leader. There may be several, because a deposed leader may not know it yet. The next two
@@ -65,6 +67,7 @@ impl EnsembleChecker {
             answered: BTreeMap::new(),
             closing: BTreeSet::new(),
             misled: BTreeMap::new(),
+            inherited_loss: BTreeSet::new(),
             finished: vec![false; nodes - servers],
             leaders: BTreeSet::new(),
             leaderless_since: 0,
@@ -152,6 +155,7 @@ impl EnsembleChecker {
         if at + timeout * percent / 100 + lost >= answered + timeout
             || self.closing.contains(&session)
             || self.misled.contains_key(&session)
+            || self.inherited_loss.contains(&session)
         {
             return Ok(());
         }
@@ -172,8 +176,11 @@ impl EnsembleChecker {
 
     /// Records that a client's session was accepted. A client that has seen a lost write may believe that it holds a
     /// lock, so it must be told that its session has expired.
-    fn on_served(&mut self, at: Micros, session: Session, timeout: Micros) -> Result<(), String> {
-        self.answered.insert(session, (at, timeout));
+    fn on_served(&mut self, at: Micros, session: Session, timeout: Micros, seen: Zxid) -> Result<(), String> {
+        let is_new = self.answered.insert(session, (at, timeout)).is_none();
+        if is_new && self.ordered.contains_key(&seen) && !self.checks.history.has(seen) {
+            self.inherited_loss.insert(session);
+        }
         self.misled.get(&session).map_or(Ok(()), |seen| {
             Err(format!("lost state: session {session:#x} was resumed, although it has seen {seen:#x}, which is lost"))
         })
@@ -241,10 +248,11 @@ impl Checker<Process> for EnsembleChecker {
                     && let Some((answered, _)) = self.answered.get_mut(&session)
                 {
                     *answered = at;
+                    self.inherited_loss.remove(&session);
                 }
                 self.observe(at, seen)
             }
-            Report::Served { session, timeout } => self.on_served(at, session, timeout),
+            Report::Served { session, timeout, seen } => self.on_served(at, session, timeout, seen),
             Report::Rewound(last) => self.rewind(last),
             Report::CloseRequested(session) => {
                 self.closing.insert(session);

@@ -368,7 +368,7 @@ impl Client {
         let server = self.server;
         context.note(|| format!("connected to n{server}, session {session:#x}"));
         self.phase = Phase::Connected;
-        context.report(Report::Served { session, timeout: response.timeout_ms as u64 * MILLI });
+        context.report(Report::Served { session, timeout: response.timeout_ms as u64 * MILLI, seen: self.last_zxid });
         if self.setup.proxies.is_some() {
             self.begin_connection(session, context);
         }

@@ -222,6 +222,8 @@ pub enum Report {
         session: Session,
         /// The session timeout.
         timeout: Micros,
+        /// The last zxid that the client has seen.
+        seen: Zxid,
     },
     /// A client has completed enough requests after the last fault.
     Finished,

@@ -54,7 +54,9 @@ pub enum ProxyEvent {
         /// Whether the connection authenticates before its first request.
         is_authenticated: bool,
     },
-    /// The proxy first sends the client's auth packet, to this server.
+    /// The harness begins to follow the frames that the proxy sends for the client.
+    Followed,
+    /// The first auth packet that the harness sees goes to this server.
     AuthForwarded(NodeId),
     /// The client receives the reply to an auth packet.
     Authenticated,

@@ -5,4 +5,5 @@
 mod ensembles;
 mod proxies;
 mod recipes;
+mod regressions;
 mod replay;

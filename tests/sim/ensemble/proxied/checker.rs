@@ -39,6 +39,8 @@ struct Transcript {
     is_authenticated: bool,
     /// A transaction that its server had applied before it received the auth packet.
     auth_after: Zxid,
+    /// Whether the harness has missed the first frames. An auth packet that it sees may then be the repetition of a move.
+    is_followed_late: bool,
     received: Vec<ProxyEvent>,
     gaps: Vec<Gap>,
 }
@@ -78,6 +80,8 @@ impl ProxyChecker {
             ProxyEvent::Opened { session, is_authenticated } => {
                 (transcript.session, transcript.is_authenticated) = (session, is_authenticated);
             }
+            ProxyEvent::Followed => transcript.is_followed_late = transcript.session != 0,
+            ProxyEvent::AuthForwarded(_) if transcript.is_followed_late => {}
             ProxyEvent::AuthForwarded(node) => transcript.auth_after = self.applied.get(&node).copied().unwrap_or(0),
             ProxyEvent::Authenticated | ProxyEvent::Reply(_) | ProxyEvent::Notified { .. } => {
                 transcript.received.push(event)

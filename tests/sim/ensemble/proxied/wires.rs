@@ -114,6 +114,9 @@ impl Link {
     ) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.has_handshake, true) {
             self.is_moving = client.has_had_member;
+            if !self.is_moving {
+                context.report(Report::Proxied(conn, ProxyEvent::Followed));
+            }
             return Some(client.tamperer.on_handshake(request));
         }
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");

@@ -6,7 +6,7 @@
 //!   attempted ones.
 //! - Queue: one client works on an item at a time, and each item is completed once. No pushed item is lost.
 //! - Topic: all readers see the same message at the same offset, and no message appears twice.
-//! - Barrier: no client passes before all have arrived.
+//! - Barrier: no client passes before all have waited together. One of them may have timed out by the time that it passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,8 @@ const SESSION_LINGER: Micros = 20 * SECOND;
 enum BarrierPosition {
     Away,
     Waiting,
+    /// All clients have waited together, but this one has not learned that yet.
+    Admitted,
     Inside,
 }
 
@@ -116,19 +118,31 @@ impl RecipeChecker {
                     return Err(format!("topic: offset {offset} was read as {known:#x} and as {of:#x}"));
                 }
             }
-            RecipeEvent::Arrives => self.places[user] = BarrierPosition::Waiting,
+            RecipeEvent::Arrives => self.on_arrival(user),
             RecipeEvent::Leaves => self.places[user] = BarrierPosition::Away,
-            RecipeEvent::Enters => {
-                let is_open = self.places.contains(&BarrierPosition::Inside);
-                let away = self.places.iter().filter(|place| **place == BarrierPosition::Away).count();
-                self.died.retain(|died| died + SESSION_LINGER > at);
-                if !is_open && away > self.died.len() {
-                    return Err(format!("barrier: n{node} passed before all clients had arrived: {:?}", self.places));
-                }
-                self.places[user] = BarrierPosition::Inside;
-            }
+            RecipeEvent::Enters => self.on_entry(at, node)?,
             RecipeEvent::Finished => self.finished[user] = true,
         }
+        Ok(())
+    }
+
+    fn on_arrival(&mut self, user: usize) {
+        self.places[user] = BarrierPosition::Waiting;
+        if self.places.iter().all(|place| matches!(place, BarrierPosition::Waiting | BarrierPosition::Admitted)) {
+            self.places.fill(BarrierPosition::Admitted);
+        }
+    }
+
+    /// Checks that a client was admitted with its group, or joins a group that was.
+    fn on_entry(&mut self, at: Micros, node: NodeId) -> Result<(), String> {
+        let is_open =
+            self.places.iter().any(|place| matches!(place, BarrierPosition::Admitted | BarrierPosition::Inside));
+        let away = self.places.iter().filter(|place| **place == BarrierPosition::Away).count();
+        self.died.retain(|died| died + SESSION_LINGER > at);
+        if !is_open && away > self.died.len() {
+            return Err(format!("barrier: n{node} passed before all clients had arrived: {:?}", self.places));
+        }
+        self.places[node - self.servers] = BarrierPosition::Inside;
         Ok(())
     }
 

@@ -1,0 +1,53 @@
+//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so each fault of the product
+//! also has a scenario or a unit test.
+
+use sim::ensemble::disaster::DisasterTrial;
+use sim::ensemble::overload::OverloadTrial;
+use sim::ensemble::proxied::trial::ProxyTrial;
+use sim::ensemble::trial::EnsembleTrial;
+use sim::ensemble::users::trial::RecipeTrial;
+use sim::faults::Profile;
+use sim::run::assert_passes;
+
+fn recipes(profile: Profile) -> RecipeTrial {
+    RecipeTrial { recipe: None, profile, mistake: None }
+}
+
+#[test]
+fn a_member_with_an_edited_list_does_not_elect_a_second_leader() {
+    assert_passes(&EnsembleTrial { profile: Profile::Members }, [51_200_843]);
+}
+
+#[test]
+fn a_barrier_does_not_count_a_participant_again_in_its_next_session() {
+    assert_passes(&recipes(Profile::Elections), [51_100_366, 51_200_130, 51_200_626]);
+}
+
+#[test]
+fn a_busy_leader_keeps_followers_that_are_equally_slow() {
+    assert_passes(&OverloadTrial, [51_100_078]);
+}
+
+#[test]
+fn a_session_does_not_expire_while_a_busy_server_reads_its_large_request() {
+    assert_passes(&OverloadTrial, [51_200_531, 51_200_613]);
+}
+
+/// These and the following seeds failed because a check was wrong.
+#[test]
+fn a_client_may_pass_a_barrier_after_the_rest_of_its_group_has_gone() {
+    assert_passes(&recipes(Profile::Disks), [51_100_750]);
+    assert_passes(&recipes(Profile::Partitions), [51_200_470]);
+    assert_passes(&recipes(Profile::Wipes), [51_200_529]);
+}
+
+#[test]
+fn a_new_session_may_expire_if_its_client_still_presents_a_lost_zxid() {
+    assert_passes(&DisasterTrial { profile: Profile::Partitions }, [51_100_778]);
+    assert_passes(&DisasterTrial { profile: Profile::Isolation }, [51_100_044]);
+}
+
+#[test]
+fn an_auth_packet_that_a_move_repeats_is_not_taken_for_the_first() {
+    assert_passes(&ProxyTrial::new(Profile::Partitions, None), [51_200_092]);
+}
