@@ -112,9 +112,16 @@ pub fn run_with_stdin(command: &mut Command, stdin: impl Into<Stdio>, limit: Dur
     Finished { status, stdout, stderr }
 }
 
+/// Returns a command that runs the shell's `kill`. Minimal systems have no program of that name.
+pub fn kill() -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"kill "$@""#, "sh"]);
+    shell
+}
+
 /// Sends the named signal, without the `SIG` prefix. After `STOP`, waits until all threads are stopped.
 pub(crate) fn send_signal(child: &Child, name: &str) {
-    let sent = Command::new("kill").arg(format!("-{name}")).arg(child.id().to_string()).status();
+    let sent = kill().arg(format!("-{name}")).arg(child.id().to_string()).status();
     assert!(sent.is_ok_and(|status| status.success()), "SIG{name} could not be sent");
     let deadline = Instant::now() + STOP_LIMIT;
     while name == "STOP" && !is_stopped(child.id()) {

@@ -52,10 +52,8 @@ impl Namespace {
         let is_root = fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0);
         let as_user: &[&str] = if is_root { &[] } else { &["--user", "--map-root-user"] };
         // Root in a container usually lacks the capability.
-        let probe = Command::new("unshare").args(as_user).args([kind.option(), "true"]).status();
-        if !probe.is_ok_and(|status| status.success()) {
-            needs::skip("creating namespaces is not permitted");
-        }
+        let mut probe = Command::new("unshare");
+        needs::success(probe.args(as_user).args([kind.option(), "true"]), "creating namespaces is not permitted");
         let mut command = Command::new("unshare");
         command.args(as_user);
         command.arg(kind.option()).args(["sh", "-c", &format!("{script} && echo held && exec cat"), "sh"]);

@@ -10,6 +10,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use rustix::process::geteuid;
+use rustix::thread::{CapabilitySet, capabilities};
 
 /// The groups of tests. Each needs more than the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,6 +71,28 @@ pub fn root() {
     Tier::Host.require();
     if !geteuid().is_root() {
         skip("root is required");
+    }
+}
+
+/// Stops the test unless it runs as root and may create namespaces, which root in a container usually may not.
+pub fn namespaces() {
+    root();
+    success(Command::new("unshare").args(["--mount", "true"]), "creating namespaces is not permitted");
+}
+
+/// Stops the test unless one of its children may attach to another with `ptrace`.
+pub fn ptrace() {
+    let scope = fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope").unwrap_or_default();
+    let is_capable = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_PTRACE));
+    if !matches!((scope.trim(), is_capable), ("" | "0", _) | ("1" | "2", true)) {
+        skip("kernel.yama.ptrace_scope does not permit ptrace");
+    }
+}
+
+/// Stops the test with `reason` unless `probe` succeeds.
+pub(crate) fn success(probe: &mut Command, reason: &str) {
+    if !probe.status().is_ok_and(|status| status.success()) {
+        skip(reason);
     }
 }
 

@@ -129,6 +129,7 @@ pub fn system_python() -> Command {
     for module in ["pytest", "OpenSSL", "jks"] {
         installed(format!("/usr/lib/python3/dist-packages/{module}"));
     }
+    needs::success(Command::new(command.get_program()).args(["-c", "import kerberos"]), "python3-kerberos is missing");
     command
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("PYTHONPATH", env::join_paths(packages).expect("the paths contain no separator"));

@@ -11,6 +11,9 @@ use std::time::Duration;
 use crate::needs;
 use crate::{command, peers};
 
+/// A Python program that fails if `io_uring_setup` does.
+const SET_UP_RING: &str =
+    "import ctypes; assert ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0";
 /// The lowest limit on locked memory that container engines commonly set.
 const MEMLOCK_KIB: u32 = 64;
 /// The first user id for sandboxes. It is above the ids of real users.
@@ -46,6 +49,9 @@ impl Sandbox {
     /// Creates a sandbox with 64 KiB of locked memory.
     pub fn new(io_uring: IoUring) -> Self {
         needs::root();
+        if matches!(io_uring, IoUring::Allowed) {
+            needs::success(peers::python().args(["-c", SET_UP_RING]), "io_uring is blocked outside the sandbox");
+        }
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed) % UIDS_PER_PROCESS;
         Self { io_uring, memlock_kib: MEMLOCK_KIB, uid: UID_FIRST + process::id() * UIDS_PER_PROCESS + number }

@@ -17,6 +17,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use support::certificates::Authority;
 use support::command::run;
 use support::http::{get_as, post};
+use support::needs;
 use support::server::{Server, Settings, free_address};
 use support::wait::until;
 
@@ -388,6 +389,7 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
 
 /// Returns `user:hash`, made by the command in docs/operating/security.md.
 fn digest(password: &str) -> String {
+    needs::programs(&["openssl"]);
     let page = include_str!("../../docs/operating/security.md");
     let command = page.lines().find(|line| line.starts_with("printf")).expect("the page has the command");
     let script = command.replace("super:PASSWORD", password);

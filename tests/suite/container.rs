@@ -259,6 +259,8 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
 /// Regression: any host could download or replace the data.
 #[test]
 fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
+    needs::root();
+    needs::programs(&["ip"]);
     // The network namespace has only its loopback interface. A caller with the second address counts as another host.
     let network = Namespace::hold(Kind::Net, "ip link set lo up && ip address add 192.0.2.1/32 dev lo", &[]);
     let (container, port) = (Container::new(), free_address().port());

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use support::command::{run, without_host_env};
+use support::command::{kill, run, without_host_env};
 use support::ensemble::LIMIT;
 use support::four_letter::ask;
 use support::wait::until;
@@ -96,7 +96,7 @@ impl Drop for Dev {
 }
 
 fn signal(name: &str, pid: &str) {
-    run(Command::new("kill").args([&format!("-{name}"), pid]), LIMIT).expect_success("kill");
+    run(kill().args([&format!("-{name}"), pid]), LIMIT).expect_success("kill");
 }
 
 #[test]

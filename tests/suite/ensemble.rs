@@ -99,33 +99,52 @@ fn five_members_survive_the_loss_of_their_leader() {
 #[test]
 fn leaders_hand_over_on_a_planned_stop_and_at_the_end_of_an_epoch() {
     run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "planned-stop,epoch-ends");
+}
+
+#[test]
+fn leaders_hand_over_beside_a_zookeeper_member() {
     run_scenarios("ringkeeper,ringkeeper,zookeeper395", None, "planned-stop,epoch-ends");
 }
 
 #[test]
 fn groups_and_weights_determine_the_quorum() {
     run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "groups");
+}
+
+#[test]
+fn groups_and_weights_determine_the_quorum_beside_a_zookeeper_member() {
     run_scenarios("ringkeeper,ringkeeper,zookeeper395", None, "groups");
 }
 
 #[test]
-fn ringkeeper_and_zookeeper_form_one_ensemble() {
+fn ringkeeper_and_zookeeper_3_9_form_one_ensemble() {
     run_scenarios("ringkeeper,zookeeper395,zookeeper395", None, "smoke,short-absence");
+}
+
+#[test]
+fn ringkeeper_and_zookeeper_3_8_form_one_ensemble() {
     run_scenarios("ringkeeper,ringkeeper,zookeeper380", None, "smoke,uncommitted");
 }
 
-/// Members, including the leader, are removed, stopped and added again. This runs with Ringkeeper only, and with a
-/// ZooKeeper member that follows and leads.
+/// Members, including the leader, are removed, stopped and added again.
 #[test]
 fn membership_changes_while_clients_keep_working() {
     run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, None, "members");
+}
+
+/// The ZooKeeper member both follows and leads.
+#[test]
+fn membership_changes_beside_a_zookeeper_member() {
     run_with_observers("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, None, "members");
 }
 
-/// A Ringkeeper observer keeps up with a ZooKeeper leader, and a ZooKeeper observer with a Ringkeeper leader.
 #[test]
-fn observers_have_the_same_data_as_voters() {
+fn observers_of_both_kinds_keep_up_with_a_ringkeeper_leader() {
     run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395", 2, None, "smoke,short-absence");
+}
+
+#[test]
+fn a_ringkeeper_observer_keeps_up_with_a_zookeeper_leader() {
     run_with_observers("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, None, "smoke");
 }
 

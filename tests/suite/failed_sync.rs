@@ -58,6 +58,7 @@ fn a_disk_that_fails_stops_the_server(driver: Driver) {
 
 #[test]
 fn one_failed_fdatasync_stops_a_server_on_epoll() {
+    needs::ptrace();
     for strategy in STRATEGIES {
         let (mut server, mut session) = start(Settings::new().driver(Driver::Epoll), strategy);
         let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");

@@ -47,6 +47,7 @@ impl StoppedThread {
     /// Stops the executor whose thread name contains `role`.
     fn of(ensemble: &Ensemble, index: usize, role: &str) -> StoppedThread {
         needs::root();
+        needs::ptrace();
         let process = ensemble.member(index).process_id().expect("the member is running");
         let mut threads = fs::read_dir(format!("/proc/{process}/task")).expect("the member is running").flatten();
         let has_role = |thread: &fs::DirEntry| {

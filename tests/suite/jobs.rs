@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use support::client::Session;
-use support::command::run;
+use support::command::{kill, run};
 use support::needs;
 use support::server::{Server, Settings};
 use support::wait;
@@ -88,7 +88,7 @@ pub fn state(pid: u32) -> Option<char> {
 }
 
 fn signal(pid: u32, name: &str) {
-    run(Command::new("kill").args(["-s", name, &pid.to_string()]), LIMIT).expect_success("kill");
+    run(kill().args(["-s", name, &pid.to_string()]), LIMIT).expect_success("kill");
 }
 
 fn assert_ended(pids: &[u32], case: &str) {
@@ -112,6 +112,7 @@ fn ringkeeper(server: &Server, words: &str) -> String {
 
 #[test]
 fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
+    needs::root();
     let server = start(Settings::new());
     for (name, number) in [("TERM", 15), ("HUP", 1), ("USR1", 10), ("USR2", 12), ("ALRM", 14), ("INT", 2), ("QUIT", 3)]
     {
@@ -153,6 +154,7 @@ fn the_lock_is_held_until_a_child_has_shut_down() {
 
 #[test]
 fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
+    needs::root();
     let server = start(Settings::new());
     thread::scope(|scope| {
         for name in ["KILL", "STOP"] {
@@ -174,6 +176,7 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
 
 #[test]
 fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
+    needs::root();
     let (server, place) = (start(Settings::new()), JobDir::new());
     let inner = place.command(&server.connect_string(), "lock /l", &format!("echo $PPID > parent.pid; {FAMILY}"));
     let mut outer = Command::new("sh");
@@ -206,6 +209,7 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
 
 #[test]
 fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
+    needs::root();
     let server = start(Settings::new());
     ringkeeper(&server, "queue push /q item");
     ringkeeper(&server, "topic publish /t message");
@@ -297,7 +301,7 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
 
 #[test]
 fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
-    needs::root();
+    needs::namespaces();
     let (server, binary) = (start(Settings::new()), env!("CARGO_BIN_EXE_ringkeeper"));
     let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
     let loader = libraries.split_whitespace().find(|word| word.starts_with('/') && word.contains("/ld-"));

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::command::{Finished, run};
+use support::command::{Finished, kill, run};
 use support::four_letter;
 use support::namespace::{Kind, Namespace};
 use support::server::free_address;
@@ -25,7 +25,7 @@ use crate::suggested_commands::install;
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn validate(manifest: &Path) -> Finished {
-    let mut python = Command::new(peers::directory().join("kubernetes/bin/python"));
+    let mut python = Command::new(needs::installed(peers::directory().join("kubernetes/bin/python")));
     run(python.arg(peers::sources().join("manifest.py")).arg(manifest), LIMIT)
 }
 
@@ -188,7 +188,7 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
     until("a pod leads", || (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n")));
 
     for (pod, running) in pods.iter_mut().enumerate().rev() {
-        run(Command::new("kill").arg(running.0.id().to_string()), LIMIT).expect_success("kill");
+        run(kill().arg(running.0.id().to_string()), LIMIT).expect_success("kill");
         assert_eq!(running.0.wait().unwrap().code(), Some(0), "the server must be the container's main process");
         // A new pod has an empty /conf.
         fs::remove_file(cluster.folder.path().join(format!("{pod}/conf/zoo.cfg"))).unwrap();

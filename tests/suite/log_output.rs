@@ -12,7 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use support::client::Session;
-use support::command::{run, without_host_env};
+use support::command::{kill, run, without_host_env};
 use support::disk::SmallDisk;
 use support::four_letter::ask;
 use support::server::{Kind, free_address};
@@ -79,7 +79,7 @@ impl LoggingServer {
 
     /// Sends SIGTERM and waits for the server to exit.
     fn end(mut self) -> ExitStatus {
-        let told = Command::new("kill").arg(self.child.id().to_string()).status();
+        let told = kill().arg(self.child.id().to_string()).status();
         assert!(told.is_ok_and(|status| status.success()));
         support::wait::value("the server exits, and is not blocked on its log output", || {
             self.child.try_wait().expect("it is ours")

@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use support::client::Session;
-use support::command::{Finished, run, without_host_env};
+use support::command::{Finished, kill, run, without_host_env};
 use support::needs;
 use support::peers;
 use support::server::free_address;
@@ -54,7 +54,7 @@ struct Root(TempDir);
 
 impl Root {
     fn new() -> Root {
-        needs::root();
+        needs::namespaces();
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         run(Command::new("cp").arg("-aT").arg(peers::clean_root()).arg(folder.path()), LIMIT).expect_success("cp");
         Root(folder)
@@ -136,7 +136,7 @@ struct Service(Child);
 
 impl Service {
     fn stop(mut self) {
-        run(Command::new("kill").arg(self.0.id().to_string()), LIMIT).expect_success("kill");
+        run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
         assert_eq!(self.0.wait().expect("it is ours").code(), Some(0));
     }
 }

@@ -12,7 +12,8 @@ use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
 use support::client::Session;
-use support::command::{Finished, run, without_host_env};
+use support::command::{Finished, kill, run, without_host_env};
+use support::needs;
 use support::server::{Server, Settings};
 use support::wait::until;
 use tempfile::TempDir;
@@ -92,7 +93,7 @@ impl Background {
     }
 
     fn terminate(&self) {
-        run(Command::new("kill").arg(self.0.id().to_string()), LIMIT).expect_success("kill");
+        run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
     }
 
     fn code(&mut self) -> Option<i32> {
@@ -148,6 +149,7 @@ fn names_with_a_slash_are_rejected() {
 
 #[test]
 fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
+    needs::programs(&["script"]);
     let scripts = Scripts::new();
     let prepare = r#"text=$(printf 'a\033[2Jb'); $RK queue push /q "$text" "$text"; $RK topic publish /t "$text"
         $RK cli create /g; $RK cli create /g/member "$text"; $RK cli create /e; $RK cli create -s /e/x-lock- "$text""#;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use support::command::run;
+use support::command::{kill, run};
 use support::ensemble::{Ensemble, Settings};
 use support::random::Random;
 
@@ -67,7 +67,7 @@ fn command(ensemble: &str, words: &[&str], script: &str, resource: &Path) -> Com
 
 fn signal(child: &Child, name: &str) {
     // Ignore errors: the process may already have exited.
-    let _ = Command::new("kill").args([&format!("-{name}"), &child.id().to_string()]).stderr(Stdio::null()).status();
+    let _ = kill().args([&format!("-{name}"), &child.id().to_string()]).stderr(Stdio::null()).status();
 }
 
 /// Repeatedly kills and stops members and one additional holder.

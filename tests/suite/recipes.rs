@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use support::client::Session;
-use support::command::{Finished, run};
+use support::command::{Finished, kill, run};
 use support::peers;
 use support::server::{Server, Settings};
 use support::wire::code::NO_NODE;
@@ -110,7 +110,7 @@ impl Holder {
 
     /// Releases the resource cleanly, with SIGTERM.
     fn end(mut self) {
-        let told = Command::new("kill").arg(self.0.id().to_string()).status().expect("there is a kill");
+        let told = kill().arg(self.0.id().to_string()).status().expect("there is a kill");
         assert!(told.success());
         self.0.wait().expect("it is ours");
     }

@@ -136,6 +136,7 @@ fn files_that_are_purged_during_a_pass_are_not_reported() {
 
 #[test]
 fn a_read_error_is_damage_and_the_file_is_not_reused() {
+    needs::ptrace();
     let (mut server, _session) = start_filled(eager(Settings::new()).without(PURGE));
     let segment = fs::canonicalize(logged(&server, IN_CLOSED).0).expect("it exists");
     let mut strace = needs::program("strace");

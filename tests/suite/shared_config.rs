@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use support::client::Session;
-use support::command::{Finished, run, run_with_stdin, without_host_env};
+use support::command::{Finished, kill, run, run_with_stdin, without_host_env};
 use support::needs;
 use support::server::{Server, Settings};
 use support::wire::opcode::{GET_DATA, MULTI};
@@ -107,7 +107,7 @@ impl Running {
 
     /// Sends SIGTERM, and returns the exit code.
     fn terminate(mut self) -> Option<i32> {
-        run(Command::new("kill").arg(self.child.id().to_string()), LIMIT).expect_success("kill");
+        run(kill().arg(self.child.id().to_string()), LIMIT).expect_success("kill");
         let deadline = Instant::now() + LIMIT;
         loop {
             if let Some(status) = self.child.try_wait().expect("it is our child") {

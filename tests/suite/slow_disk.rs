@@ -26,6 +26,7 @@ struct SlowDisk(Child);
 
 impl SlowDisk {
     fn attach(process: u32, trace: &Path) -> SlowDisk {
+        needs::ptrace();
         let mut strace = needs::program("strace");
         strace.args([
             "-f",

@@ -167,6 +167,7 @@ fn self_sign(authority: &Authority, name: &str, extension: &str, days: u32) {
 /// Runs the first script in docs/operating/tls.md.
 #[test]
 fn the_documented_tls_setup_works() {
+    needs::programs(&["openssl"]);
     let page =
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/tls.md")).expect("it is there");
     let (_, script) = page.split_once("```sh\n").expect("a script");

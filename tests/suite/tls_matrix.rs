@@ -146,6 +146,9 @@ fn mismatches_of_ringkeeper<'c>(files: &Path, cases: &[Case<'c>]) -> Vec<String>
 
 #[test]
 fn results_match_zookeeper_or_are_documented() {
+    needs::programs(&["openssl", "java"]);
+    // A skip in ZooKeeper's thread would hide a failure in this one.
+    peers::server_class_path("jars", false);
     let directory = TempDir::new().expect("a temporary directory can be made");
     let files = directory.path();
     let mut script = Command::new("bash");

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use support::needs;
 use support::server::{Server, Settings};
 use support::wait;
 
@@ -23,6 +24,7 @@ impl Terminal {
     }
 
     fn run(program: &str) -> Terminal {
+        needs::programs(&["script"]);
         let (server, place) = (start(Settings::new()), JobDir::new());
         let mut script = Command::new("env");
         script.args(["--default-signal", "script", "-qec", program, "/dev/null"]).current_dir(&place.0);

@@ -41,7 +41,7 @@ fn a_check_that_never_succeeds_is_reported_with_its_exit_status() {
 
 #[test]
 fn a_check_runs_without_proc() {
-    needs::root();
+    needs::namespaces();
     let scripts = Scripts::new();
     let service = "until $RK discover pick /s 2> /dev/null; do sleep 0.1; done";
     let script = format!("unshare -pf $RK discover register /s --address host --check true -- sh -c '{service}'");

@@ -15,6 +15,7 @@ use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, HandshakeK
 use support::certificates::{Authority, LOOPBACK};
 use support::client::{FRAME_LIMIT, Handshake};
 use support::ensemble::{self, Ensemble};
+use support::needs;
 use support::proxy::Proxy;
 use support::server::free_address;
 use support::wire::frame;
@@ -30,6 +31,7 @@ struct Clock(PathBuf);
 impl Clock {
     /// Also issues `brief`, which is valid for one day.
     fn new(authority: &Authority) -> Clock {
+        needs::installed(format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH));
         authority.issue("brief", "/CN=localhost", LOOPBACK);
         authority
             .openssl("x509 -req -in brief.csr -CA ca.pem -CAkey ca.key -days 1 -extfile extensions -out brief.crt");
