@@ -229,7 +229,7 @@ impl Roles {
         while let Some(reports) = inlet.receive().await {
             let now = Now::read();
             self.turn(Cause::Log, now, || reports.into_iter().for_each(|report| self.replica().on_log(report, now)));
-            self.announce();
+            self.announce(Replica::announce);
         }
     }
 
@@ -239,7 +239,7 @@ impl Roles {
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
             self.turn(Cause::Members, now, || self.replica().receive_from_link(messages.into_iter(), now));
-            self.announce();
+            self.announce(Replica::announce_without_expiry);
             self.yield_if_due(&mut yielded_at).await;
         }
     }
@@ -252,7 +252,7 @@ impl Roles {
             future::or(sleep(pause), alarm.wait()).await;
             let now = Now::read();
             self.turn(Cause::Timer, now, || self.replica().on_member_tick(now));
-            self.announce();
+            self.announce(Replica::announce_without_expiry);
         }
     }
 
@@ -266,14 +266,14 @@ impl Roles {
                 runtime::yield_now().await;
             }
             work.take();
-            self.announce();
+            self.announce(Replica::announce);
         }
     }
 
-    /// Does one slice of the replica's pending work, and leaves the rest to `work_off_backlog`.
-    fn announce(&self) {
+    /// Does one `slice` of the replica's pending work, and leaves the rest to `work_off_backlog`.
+    fn announce(&self, slice: impl FnOnce(&mut Replica, Now) -> bool) {
         let now = Now::read();
-        self.has_backlog.set(self.turn(Cause::Commits, now, || self.replica().announce(now)));
+        self.has_backlog.set(self.turn(Cause::Commits, now, || slice(&mut self.replica(), now)));
         if self.has_backlog.get() {
             self.replica().unsynced_work.notify();
         }

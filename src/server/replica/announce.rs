@@ -76,6 +76,20 @@ impl Replica {
     /// Continues with the work that earlier turns have left over, and announces committed transactions. It does at most
     /// one slice of each kind of work. Returns whether there is more.
     pub fn announce(&mut self, now: Now) -> bool {
+        self.resume_input(now);
+        self.close_expired(now);
+        self.announce_committed(now)
+    }
+
+    /// Like [`announce`](Replica::announce), but closes no expired sessions. It is for the messages of other members and for
+    /// ticks. With a slice of that work after each, acknowledgements and heartbeats would arrive faster than they are handled.
+    pub(crate) fn announce_without_expiry(&mut self, now: Now) -> bool {
+        self.resume_input(now);
+        self.announce_committed(now)
+    }
+
+    /// Handles one slice of the packets and one of the requests that had to wait.
+    fn resume_input(&mut self, now: Now) {
         self.resume_deferred(now);
         if self.can_resume_held() {
             self.handle_held(now);
@@ -83,7 +97,10 @@ impl Replica {
                 self.resume_learners(now);
             }
         }
-        self.close_expired(now);
+    }
+
+    /// Announces one slice of the committed transactions. Returns whether work of any kind is left.
+    fn announce_committed(&mut self, now: Now) -> bool {
         self.update_backpressure();
         self.announce_slice(now);
         self.has_committed() || self.can_resume_held() || self.can_close_expired() || self.has_deferred()

@@ -33,6 +33,11 @@ fn a_session_does_not_expire_while_a_busy_server_reads_its_large_request() {
     assert_passes(&OverloadTrial, [51_200_531, 51_200_613]);
 }
 
+#[test]
+fn a_leader_hears_its_followers_while_it_closes_many_expired_sessions() {
+    assert_passes(&OverloadTrial, [52_000_150]);
+}
+
 /// These and the following seeds failed because a check was wrong.
 #[test]
 fn a_client_may_pass_a_barrier_after_the_rest_of_its_group_has_gone() {
