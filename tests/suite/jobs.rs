@@ -287,8 +287,9 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
     ringkeeper(&server, "queue push /q item");
     for (words, parent) in [("elect /e --again", "/e"), ("queue take /q --each", "/q/taken")] {
         let place = JobDir::new();
+        // The trap exits, because the signal may arrive before `wait` begins.
         let script = "[ -e first.pid ] && exec sh work second
-            trap 'echo $$ > reload.pid' HUP; (trap '' HUP; sh work first) & wait; exit 0";
+            trap 'echo $$ > reload.pid; exit 0' HUP; (trap '' HUP; sh work first) & wait";
         let holder = place.spawn(&server.connect_string(), words, script);
         place.pid("first");
         signal(holder.0.id(), "HUP");
