@@ -307,6 +307,30 @@ fn the_ready_of_an_earlier_group_admits_no_participant() {
     assert_eq!(ours.leave(), Some(124));
 }
 
+/// Regression: five seconds after its timeout, a participant that had finished reported that no server responds.
+#[test]
+fn a_participant_with_a_timeout_waits_for_the_others_to_finish() {
+    let server = start(Settings::new());
+    barrier_peer(&server).create("/b/0", b"", 0).expect("the peer arrives");
+    let mut ours = Participant::start(server.address(), "/b --members 2 --timeout 0");
+    assert!(ours.enters());
+    drop(ours.0.0.stdin.take());
+    thread::sleep(Duration::from_secs(7));
+    assert_eq!(ours.0.0.try_wait().expect("it is ours"), None);
+    Session::open(server.address()).delete("/b/0", -1).expect("the peer leaves");
+    assert_eq!(ours.leave(), Some(0));
+}
+
+#[test]
+fn a_participant_with_a_timeout_exits_during_an_outage() {
+    let server = start(Settings::new());
+    barrier_peer(&server).create("/b/0", b"", 0).expect("the peer arrives");
+    let mut ours = Participant::start(server.address(), "/b --members 2 --timeout 0");
+    assert!(ours.enters());
+    drop(server);
+    assert_eq!(ours.leave(), Some(124));
+}
+
 /// Creates the barrier `/b`, and returns a session with which the test performs kazoo's steps.
 fn barrier_peer(server: &Server) -> Session {
     let mut peer = Session::open(server.address());

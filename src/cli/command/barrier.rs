@@ -105,8 +105,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                         CommandInput::default(),
                     )
                     .await;
-                let left = async { barrier.leave(&place).await.map(Some) };
-                job.wait(left, String::new).await?;
+                job.wait_while_reachable(barrier.leave(&place)).await?;
                 ended
             })
         }

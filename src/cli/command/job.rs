@@ -149,17 +149,38 @@ impl Job<'_> {
         wanted: impl Future<Output = Result<Option<T>, ClientError>>,
         taken: impl FnOnce() -> String,
     ) -> Result<T, CommandError> {
-        let (client, arguments, give_up) = (self.client, self.arguments, self.deadline());
+        let client = self.client;
+        self.wait_unless_unreachable(wanted, taken, |limit_ms| client.sleep_until(client.now().plus(limit_ms))).await
+    }
+
+    /// Waits for `wanted`, which may take any time. Only an outage counts towards the timeout.
+    pub async fn wait_while_reachable(
+        &mut self,
+        wanted: impl Future<Output = Result<(), ClientError>>,
+    ) -> Result<(), CommandError> {
+        let (client, wanted) = (self.client, async { wanted.await.map(Some) });
+        self.wait_unless_unreachable(wanted, String::new, |limit_ms| client.disconnected_for(limit_ms)).await
+    }
+
+    /// Waits for `wanted`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has responded
+    /// within it.
+    async fn wait_unless_unreachable<T, F: Future<Output = ()>>(
+        &mut self,
+        wanted: impl Future<Output = Result<Option<T>, ClientError>>,
+        taken: impl FnOnce() -> String,
+        unreachable: impl FnOnce(i64) -> F,
+    ) -> Result<T, CommandError> {
+        let (client, arguments, timeout_ms) = (self.client, self.arguments, self.timeout.map(duration::to_millis));
         let wanted = async { WaitOutcome::Finished(wanted.await) };
         let warned = async {
-            if give_up.is_none_or(|give_up| give_up > client.now().plus(RESPONSE_TIMEOUT_MS)) {
+            if timeout_ms.is_none_or(|timeout_ms| timeout_ms > RESPONSE_TIMEOUT_MS) {
                 arguments.warn_if_unreachable(client).await;
             }
             future::pending().await
         };
         let answered = async {
-            let Some(give_up) = give_up else { return future::pending().await };
-            future::or(client.until_misdirected(), client.sleep_until(give_up.plus(RESPONSE_TIMEOUT_MS))).await;
+            let Some(timeout_ms) = timeout_ms else { return future::pending().await };
+            future::or(client.until_misdirected(), unreachable(timeout_ms + RESPONSE_TIMEOUT_MS)).await;
             WaitOutcome::Unreachable
         };
         let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
