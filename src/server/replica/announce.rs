@@ -81,8 +81,8 @@ impl Replica {
         self.announce_committed(now)
     }
 
-    /// Like [`announce`](Replica::announce), but closes no expired sessions. It is for the messages of other members and for
-    /// ticks. With a slice of that work after each, acknowledgements and heartbeats would arrive faster than they are handled.
+    /// Like [`announce`](Replica::announce), but closes no expired sessions. Closing a slice of them after every tick and every
+    /// message from another member would delay acknowledgements and heartbeats.
     pub(crate) fn announce_without_expiry(&mut self, now: Now) -> bool {
         self.resume_input(now);
         self.announce_committed(now)
