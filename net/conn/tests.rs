@@ -3,6 +3,7 @@
 use std::{
     io::{Read, Write},
     net::TcpStream as Peer,
+    sync::Barrier,
     thread,
 };
 
@@ -84,8 +85,9 @@ fn frames_are_answered_and_the_end_is_seen() {
 #[test]
 fn a_slow_reader_gets_everything_in_order() {
     const VALUES: usize = 200;
+    static MAY_READ: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
-        thread::sleep(Duration::from_millis(50));
+        MAY_READ.wait();
         let mut answers = Vec::new();
         peer.read_to_end(&mut answers).unwrap();
         answers
@@ -105,6 +107,7 @@ fn a_slow_reader_gets_everything_in_order() {
         yield_now().await;
         (VALUES / 2..VALUES).for_each(|nr| answer(&connection, &value(nr)));
         assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
+        MAY_READ.wait();
         flushing.await;
         assert_eq!((connection.pending_bytes(), connection.try_flush().unwrap()), (0, Flushed::All));
     });
@@ -118,9 +121,9 @@ fn a_slow_reader_gets_everything_in_order() {
 
 #[test]
 fn close_wakes_the_reader_and_the_writer() {
-    // The peer stays idle at first, then reads until the server closes.
+    static MAY_READ: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
-        thread::sleep(Duration::from_millis(300));
+        MAY_READ.wait();
         let mut sink = Vec::new();
         let _ = peer.read_to_end(&mut sink);
     };
@@ -140,17 +143,19 @@ fn close_wakes_the_reader_and_the_writer() {
         assert_eq!(reader.await.unwrap(), 0);
         assert!(writer.await.is_err());
         assert!(connection.try_flush().is_err(), "sending on a closed connection fails");
+        MAY_READ.wait();
     });
 }
 
 #[test]
 fn a_closed_connection_receives_nothing_more() {
+    static SENT: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
         peer.write_all(&[0; 100]).unwrap();
-        thread::sleep(Duration::from_millis(50));
+        SENT.wait();
     };
     with_peer(client, |connection, mut inbox| async move {
-        runtime::sleep(Duration::from_millis(20)).await;
+        SENT.wait();
         connection.close();
         assert_eq!(connection.receive(&mut inbox).await.unwrap(), 0);
     });
@@ -163,28 +168,30 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
         while peer.write_all(&flood).is_ok() {}
     };
     with_peer(client, |connection, mut inbox| async move {
+        let received = Rc::new(Cell::new(0));
         let reader = {
-            let connection = Rc::clone(&connection);
+            let (connection, received) = (Rc::clone(&connection), Rc::clone(&received));
             runtime::spawn(async move {
-                let mut received = 0;
                 while connection.receive(&mut inbox).await.unwrap() > 0 {
-                    received += inbox.bytes().len();
+                    received.set(received.get() + inbox.bytes().len());
                     inbox.skip(inbox.bytes().len());
                 }
-                received
             })
         };
-        // This sleep would never return if the reader monopolised the executor.
-        runtime::sleep(Duration::from_millis(100)).await;
+        // A sleep would never return if the reader monopolised the executor.
+        while received.get() < 16 << 20 {
+            runtime::sleep(Duration::from_millis(10)).await;
+        }
         connection.close();
-        assert!(reader.await > 1 << 20);
+        reader.await;
     });
 }
 
 #[test]
 fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
+    static MAY_READ: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
-        thread::sleep(Duration::from_millis(50));
+        MAY_READ.wait();
         let mut answers = Vec::new();
         peer.read_to_end(&mut answers).unwrap();
         answers.len()
@@ -193,6 +200,7 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
         (0..100).for_each(|_| answer(&connection, &Bytes::from(vec![0; 100_000])));
         let cancelled = runtime::timeout(Duration::from_millis(5), connection.flush());
         assert!(cancelled.await.is_none());
+        MAY_READ.wait();
         connection.flush().await.unwrap();
     });
     assert_eq!(received, 100 * 100_008);
@@ -218,15 +226,17 @@ fn the_last_reply_arrives_despite_unread_input() {
 
 #[test]
 fn finish_times_out_if_the_peer_does_not_close() {
+    static MAY_CLOSE: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
         let mut answer = [0; 20];
         peer.read_exact(&mut answer).unwrap();
-        thread::sleep(Duration::from_millis(200));
+        MAY_CLOSE.wait();
     };
     with_peer(client, |connection, mut inbox| async move {
         connection.outbox().reply_header(ReplyHeader { xid: 1, zxid: 2, err: 0 });
         connection.finish(&mut inbox, Duration::from_millis(20)).await;
         assert!(connection.is_closed());
+        MAY_CLOSE.wait();
     });
 }
 
