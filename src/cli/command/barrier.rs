@@ -1,5 +1,6 @@
 //! `barrier`: makes processes wait for one another.
 
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ enum Action {
         /// Number of participants.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         members: u32,
-        /// Maximum time to wait for the other participants, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        /// Maximum time to wait for the other participants to arrive, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
         /// Command to run, with its arguments.
@@ -105,7 +106,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                         CommandInput::default(),
                     )
                     .await;
-                job.wait_while_reachable(barrier.leave(&place)).await?;
+                job.wait_while_reachable(pin!(barrier.leave(&place))).await?;
                 ended
             })
         }
