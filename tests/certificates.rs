@@ -14,7 +14,7 @@ use std::{fs, iter};
 use tempfile::TempDir;
 
 use crate::command::run;
-use crate::needs;
+use crate::{needs, peers};
 
 /// The password of every key store and trust store.
 pub const PASSWORD: &str = "storesecret";
@@ -106,7 +106,7 @@ impl Authority {
     /// # Panics
     /// If keytool fails.
     pub fn keytool(&self, arguments: impl AsRef<str>) {
-        let mut command = needs::program("keytool");
+        let mut command = peers::jdk_tool("keytool");
         command.args(arguments.as_ref().split(' ')).args(["-storepass", PASSWORD]).current_dir(self.0.path());
         run(&mut command, LIMIT).expect_success(arguments.as_ref());
     }

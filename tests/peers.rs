@@ -15,6 +15,9 @@ use rustix::process::geteuid;
 use crate::command;
 use crate::needs::{self, installed};
 
+/// The options of a JVM that must start quickly, and ends before its optimizing compiler would pay off.
+const SHORT_LIVED_JVM: [&str; 4] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"];
+
 /// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {
     match env::var_os("RINGKEEPER_PEERS") {
@@ -70,11 +73,18 @@ pub fn java_of(heap_mib: u32, class_path: &OsStr) -> Command {
     // The caller may spawn the command without `run`, so clean the environment here.
     command::without_host_env(&mut command)
         .arg(format!("-Xmx{heap_mib}m"))
-        .args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"])
+        .args(SHORT_LIVED_JVM)
         // Force English and UTC regardless of the host's settings, because tests compare the output.
         .args(["-Duser.language=en", "-Duser.country=US", "-Duser.timezone=UTC"])
         .arg("-cp")
         .arg(class_path);
+    command
+}
+
+/// Returns the command for a tool of the JDK, such as `keytool`.
+pub fn jdk_tool(name: &str) -> Command {
+    let mut command = needs::program(name);
+    command.args(SHORT_LIVED_JVM.map(|option| format!("-J{option}")));
     command
 }
 
@@ -95,7 +105,7 @@ pub fn browser(profile: &Path) -> Command {
 /// Compiles a Java source file from `clients/`, and returns the directory to prepend to the class path.
 pub fn compile_java(source: &str, into: &Path) -> PathBuf {
     fs::create_dir_all(into).expect("a test's own directory is writable");
-    let mut command = needs::program("javac");
+    let mut command = jdk_tool("javac");
     command.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-d"]).arg(into);
     command.arg("-cp").arg(class_path(None)).arg(sources().join(source));
     command::run(&mut command, Duration::from_secs(300)).expect_success("javac");

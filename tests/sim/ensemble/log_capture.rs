@@ -8,13 +8,21 @@ use std::cell::RefCell;
 use std::io;
 use std::sync::Once;
 
-use tracing_subscriber::fmt::MakeWriter;
+use tracing::Dispatch;
 
 /// Substrings of the errors that `server::replica::member` logs for a protocol violation. Keep them in sync.
 const PROTOCOL_VIOLATIONS: [&str; 2] = ["protocol violation, the peer sent", "disconnecting a member that sent"];
 
 thread_local! {
     static CAUGHT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    /// Building a subscriber costs far more than a server's turn, so all turns share one.
+    static CAPTURING: Dispatch = tracing_subscriber::fmt()
+        .with_writer(|| CaptureWriter)
+        .without_time()
+        .with_target(false)
+        .with_ansi(false)
+        .with_max_level(tracing::Level::DEBUG)
+        .into();
 }
 
 struct CaptureWriter;
@@ -27,14 +35,6 @@ impl io::Write for CaptureWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for CaptureWriter {
-    type Writer = CaptureWriter;
-
-    fn make_writer(&'a self) -> CaptureWriter {
-        CaptureWriter
     }
 }
 
@@ -77,14 +77,7 @@ pub fn fail_on_protocol_violation() {
 
 /// Runs `act` and returns the lines that it logged.
 pub fn capture(act: impl FnOnce()) -> Vec<String> {
-    let subscriber = tracing_subscriber::fmt()
-        .with_writer(|| CaptureWriter)
-        .without_time()
-        .with_target(false)
-        .with_ansi(false)
-        .with_max_level(tracing::Level::DEBUG)
-        .finish();
-    tracing::subscriber::with_default(subscriber, act);
+    CAPTURING.with(|capturing| tracing::dispatcher::with_default(capturing, act));
     let caught = CAUGHT.take();
     let caught = String::from_utf8_lossy(&caught);
     caught.lines().for_each(check);
