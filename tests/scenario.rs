@@ -148,8 +148,8 @@ fn conclude(ensemble: &mut Ensemble, load: Load, promises: Guarantees) {
     ensemble.wait_until_all_serve();
     let mismatches = ensemble.digest_mismatch_counts();
     load.wait_for_writes(WRITES_TOGETHER);
-    let (history, sessions) = load.finish();
-    let end = ensemble.check_equal();
+    let (history, mut sessions) = load.finish();
+    let end = sessions.keep_open_during(&ensemble.addresses(), || ensemble.check_equal());
     assert_eq!(
         ensemble.digest_mismatch_counts(),
         mismatches,

@@ -17,6 +17,8 @@ use crate::wire::{Reader, Stat, Writer, opcode};
 
 /// The maximum number of lines in a reported difference.
 const LINES_MAX: usize = 40;
+/// The number of znodes that are requested at once. On a busy machine, each round trip to a JVM takes several time slices.
+const NODES_IN_FLIGHT_MAX: usize = 64;
 /// Each member writes this node from its own configuration.
 const CONFIG: &str = "/zookeeper/config";
 
@@ -52,26 +54,19 @@ impl Dump {
     pub fn of(session: &mut Session) -> Result<Self, Received> {
         let mut dump = Self::default();
         let mut left = vec!["/".to_owned()];
-        while let Some(path) = left.pop() {
-            let mut ask = |op, body: Writer| -> Result<Vec<u8>, Received> {
-                let reply = session.try_call(op, &body.done())?;
-                assert_eq!(reply.err, 0, "opcode {op} of {path}");
-                Ok(reply.body)
-            };
-            let found = ask(opcode::GET_DATA, Writer::new().string(&path).byte(0))?;
-            let acl = ask(opcode::GET_ACL, Writer::new().string(&path))?;
-            let names = ask(opcode::GET_CHILDREN, Writer::new().string(&path).byte(0))?;
-
-            let mut found = Reader::new(&found);
-            let data = found.buffer().expect("a buffer").map(<[u8]>::to_vec);
-            let stat = Stat::read(&mut found).expect("a Stat");
-            let entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
-            let acl = Reader::new(&acl).vector(entry).flatten().expect("a vector of ACL entries");
-            let names = Reader::new(&names).vector(Reader::string).flatten().expect("a vector of names");
-
-            let prefix = if path == "/" { "" } else { path.as_str() };
-            left.extend(names.iter().map(|name| format!("{prefix}/{name}")));
-            dump.nodes.insert(path, Node { data, acl, stat });
+        while !left.is_empty() {
+            let paths = left.split_off(left.len().saturating_sub(NODES_IN_FLIGHT_MAX));
+            for path in &paths {
+                session.send(opcode::GET_DATA, &Writer::new().string(path).byte(0).done());
+                session.send(opcode::GET_ACL, &Writer::new().string(path).done());
+                session.send(opcode::GET_CHILDREN, &Writer::new().string(path).byte(0).done());
+            }
+            for path in paths {
+                let (node, names) = Node::receive(session, &path)?;
+                let prefix = if path == "/" { "" } else { path.as_str() };
+                left.extend(names.iter().map(|name| format!("{prefix}/{name}")));
+                dump.nodes.insert(path, node);
+            }
         }
         Ok(dump)
     }
@@ -120,6 +115,23 @@ impl Dump {
 }
 
 impl Node {
+    /// Reads the replies to `getData`, `getACL` and `getChildren`. Returns the znode and the names of its children.
+    fn receive(session: &mut Session, path: &str) -> Result<(Self, Vec<String>), Received> {
+        let mut next = || -> Result<Vec<u8>, Received> {
+            let reply = session.receive_reply()?;
+            assert_eq!(reply.err, 0, "a read of {path}");
+            Ok(reply.body)
+        };
+        let (found, acl, names) = (next()?, next()?, next()?);
+        let mut found = Reader::new(&found);
+        let data = found.buffer().expect("a buffer").map(<[u8]>::to_vec);
+        let stat = Stat::read(&mut found).expect("a Stat");
+        let entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
+        let acl = Reader::new(&acl).vector(entry).flatten().expect("a vector of ACL entries");
+        let names = Reader::new(&names).vector(Reader::string).flatten().expect("a vector of names");
+        Ok((Self { data, acl, stat }, names))
+    }
+
     fn difference(&self, other: &Self, path: &str) -> Option<String> {
         let mut line = format!("{path}:");
         let empty = line.len();

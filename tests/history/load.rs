@@ -9,6 +9,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -28,6 +29,8 @@ const SESSION_TIMEOUT_MS: i32 = 90_000;
 const SEARCH_LIMIT: Duration = Duration::from_secs(120);
 /// The delay between a client's requests. Without it, clients would take CPU time from starting JVMs.
 const PAUSE: Duration = Duration::from_millis(1);
+/// The interval between the pings that keep the sessions of a finished load open.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A set of running clients.
 #[derive(Debug)]
@@ -345,6 +348,28 @@ fn set_data(path: &str, data: &str, version: i32) -> Vec<u8> {
 }
 
 impl Sessions {
+    /// Runs `check`, and keeps the sessions open however long it takes. An expiry would change the state that it reads.
+    ///
+    /// # Panics
+    /// If a session has expired.
+    pub fn keep_open_during<R>(&mut self, addresses: &[SocketAddr], check: impl FnOnce() -> R) -> R {
+        thread::scope(|scope| {
+            // Dropping the sender ends the pings, also if `check` panics.
+            let (_running, ended) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while ended.recv_timeout(PING_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    for session in &mut self.0 {
+                        if session.try_call(opcode::PING, &[]).is_err() {
+                            (*session, _) = connect_to_any(addresses, 0, Some(session));
+                            assert_ne!(session.id(), 0, "a session expired although it was in use");
+                        }
+                    }
+                }
+            });
+            check()
+        })
+    }
+
     /// Moves every session to the member at `address` and closes it there.
     ///
     /// # Panics
