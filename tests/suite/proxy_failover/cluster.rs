@@ -49,7 +49,12 @@ impl Cluster {
     pub fn assert_no_closes(&self) {
         let mut closes = [self.proxy.samples("closes_total"), self.proxy.samples("rejections_total")].concat();
         closes.retain(|(_, count)| *count > 0);
-        assert!(closes.is_empty(), "the proxy closed connections: {closes:?}\n{}", self.ensemble.logs());
+        assert!(
+            closes.is_empty(),
+            "the proxy closed connections: {closes:?}\n{}\n{}",
+            self.proxy.log(),
+            self.ensemble.logs()
+        );
     }
 
     /// Returns the ids of the sessions that are connected to a member, including the proxy's health checks.
