@@ -1,7 +1,8 @@
 //! The members behind the proxy: their health, their sessions, and the choice of a member for a session.
 //!
 //! A silent member counts as *failed* only while another member answers steadily. During an election all members are
-//! silent, and moving sessions would gain nothing.
+//! silent, and moving sessions would gain nothing. Nor has a member failed while it answers the sessions that move to it.
+//! Its check waits behind them, and moving them again would only delay the check of the next member.
 //!
 //! Invariant: a session is counted on exactly the member to which it has a connection.
 
@@ -65,6 +66,8 @@ pub(super) struct Member {
     weight: u32,
     check: HealthCheck,
     has_failed: bool,
+    /// When the member last answered a step of a move, which it does only after it has reached its leader.
+    answered_move_at: Option<Millis>,
     /// No move to this member is planned before this time.
     avoided_until: Millis,
     sessions: BTreeSet<SessionKey>,
@@ -232,7 +235,8 @@ impl Pool {
             }
             self.actions.extend(member.suspects.iter().copied().map(Action::Wake));
         }
-        let has_failed = status == Status::Silent && has_alternative;
+        let is_busy = member.answered_move_at.is_some_and(|at| now < at.plus(self.settings.check_timeout_ms));
+        let has_failed = status == Status::Silent && has_alternative && !is_busy;
         if has_failed && !member.has_failed {
             self.actions.extend(member.sessions.iter().copied().map(Action::Wake));
         }
@@ -273,6 +277,7 @@ impl Member {
             weight,
             check: HealthCheck::new(now),
             has_failed: false,
+            answered_move_at: None,
             avoided_until: now,
             sessions: BTreeSet::new(),
             in_doubt: BTreeSet::new(),

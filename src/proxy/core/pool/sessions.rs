@@ -92,6 +92,12 @@ impl Pool {
         self.members[at].suspects.remove(&key);
     }
 
+    /// Records that a member has answered a step of a move.
+    pub(in crate::core) fn on_move_answered(&mut self, name: &str, now: Millis) {
+        let Some(at) = self.index_of(name) else { return };
+        self.members[at].answered_move_at = Some(now);
+    }
+
     /// Pauses the planned moves to a member.
     pub(in crate::core) fn avoid(&mut self, name: &str, now: Millis) {
         let Some(at) = self.index_of(name) else { return };

@@ -145,8 +145,12 @@ impl Session {
         if let (Progress::GiveUp(CloseReason::Rejected), MoveCause::Rebalance) = (&progress, cause) {
             (progress, self.reconsider_at) = (Progress::Unable, Millis::new(i64::MAX));
         }
-        if let Progress::Unable = progress {
-            attempt.unable.extend(self.member.clone());
+        match progress {
+            Progress::Waiting | Progress::Done => {
+                self.member.iter().for_each(|name| cx.pool.on_move_answered(name, cx.now))
+            }
+            Progress::Unable => attempt.unable.extend(self.member.clone()),
+            Progress::NextMember | Progress::GiveUp(_) => {}
         }
         self.phase = Phase::Moving(attempt);
         match progress {

@@ -1,5 +1,6 @@
 //! Plays the client and the members of one session by hand. The simulator tests the core with real members.
 
+mod busy;
 mod ensembles;
 
 use std::collections::BTreeMap;
