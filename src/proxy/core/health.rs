@@ -222,7 +222,8 @@ impl HealthCheck {
         (self.status, self.answered, self.waiting_since) = (Status::InStep, self.started, None);
     }
 
-    fn is_waiting_for(&self, duration_ms: i64, now: Millis) -> bool {
+    /// Returns whether the answer that is due had been due for `duration_ms` at the time `now`.
+    pub fn is_waiting_for(&self, duration_ms: i64, now: Millis) -> bool {
         self.waiting_since.is_some_and(|since| now >= since.plus(duration_ms))
     }
 

@@ -1,8 +1,8 @@
 //! The members behind the proxy: their health, their sessions, and the choice of a member for a session.
 //!
 //! A silent member counts as *failed* only while another member answers steadily. During an election all members are
-//! silent, and moving sessions would gain nothing. Nor has a member failed while it answers the sessions that move to it.
-//! Its check waits behind them, and moving them again would only delay the check of the next member.
+//! silent, and moving sessions would gain nothing. Nor has a member failed while it answers the moves that its check
+//! waits behind. Moving those sessions again would only delay the check of the next member.
 //!
 //! Invariant: a session is counted on exactly the member to which it has a connection.
 
@@ -66,7 +66,7 @@ pub(super) struct Member {
     weight: u32,
     check: HealthCheck,
     has_failed: bool,
-    /// When the member last answered a step of a move, which it does only after it has reached its leader.
+    /// When the member last answered a step of a move that reached it before its current check.
     answered_move_at: Option<Millis>,
     /// No move to this member is planned before this time.
     avoided_until: Millis,

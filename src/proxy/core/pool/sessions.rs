@@ -92,10 +92,13 @@ impl Pool {
         self.members[at].suspects.remove(&key);
     }
 
-    /// Records that a member has answered a step of a move.
-    pub(in crate::core) fn on_move_answered(&mut self, name: &str, now: Millis) {
+    /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. A move that
+    /// has overtaken the health check cannot be what delays it.
+    pub(in crate::core) fn on_move_answered(&mut self, name: &str, connected_at: Millis, now: Millis) {
         let Some(at) = self.index_of(name) else { return };
-        self.members[at].answered_move_at = Some(now);
+        if !self.members[at].check.is_waiting_for(self.settings.check_interval_ms, connected_at) {
+            self.members[at].answered_move_at = Some(now);
+        }
     }
 
     /// Pauses the planned moves to a member.

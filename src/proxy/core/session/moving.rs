@@ -34,6 +34,8 @@ const RETRY_PAUSE_MAX_MS: i64 = 200;
 pub struct Move {
     cause: MoveCause,
     began: Millis,
+    /// When the current attempt began.
+    connected_at: Millis,
     step: Step,
     /// The member that a planned move tries first.
     preferred: Option<Rc<str>>,
@@ -86,6 +88,7 @@ impl Session {
         let attempt = Move {
             cause,
             began: cx.now,
+            connected_at: cx.now,
             step: Step::Attaching,
             preferred,
             has_client_address: false,
@@ -122,7 +125,7 @@ impl Session {
                 && preferred.as_ref().is_none_or(|name| *name == member.name)
         };
         if let Some(target) = self.connect(&handshake, cx, is_allowed) {
-            attempt.step = Step::Attaching;
+            (attempt.step, attempt.connected_at) = (Step::Attaching, cx.now);
             attempt.has_client_address = target.proxy_protocol_port.is_some();
             attempt.tried.push(target.name);
         } else {
@@ -147,7 +150,7 @@ impl Session {
         }
         match progress {
             Progress::Waiting | Progress::Done => {
-                self.member.iter().for_each(|name| cx.pool.on_move_answered(name, cx.now))
+                self.member.iter().for_each(|name| cx.pool.on_move_answered(name, attempt.connected_at, cx.now))
             }
             Progress::Unable => attempt.unable.extend(self.member.clone()),
             Progress::NextMember | Progress::GiveUp(_) => {}
