@@ -151,8 +151,9 @@ fn close_wakes_the_reader_and_the_writer() {
 fn a_closed_connection_receives_nothing_more() {
     static SENT: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
-        peer.write_all(&[0; 100]).unwrap();
+        let written = peer.write_all(&[0; 100]);
         SENT.wait();
+        written.unwrap();
     };
     with_peer(client, |connection, mut inbox| async move {
         SENT.wait();
@@ -180,6 +181,7 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
         };
         // A sleep would never return if the reader monopolised the executor.
         while received.get() < 16 << 20 {
+            assert_eq!(Rc::strong_count(&received), 2, "the reader has ended early");
             runtime::sleep(Duration::from_millis(10)).await;
         }
         connection.close();
@@ -229,8 +231,9 @@ fn finish_times_out_if_the_peer_does_not_close() {
     static MAY_CLOSE: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
         let mut answer = [0; 20];
-        peer.read_exact(&mut answer).unwrap();
+        let read = peer.read_exact(&mut answer);
         MAY_CLOSE.wait();
+        read.unwrap();
     };
     with_peer(client, |connection, mut inbox| async move {
         connection.outbox().reply_header(ReplyHeader { xid: 1, zxid: 2, err: 0 });

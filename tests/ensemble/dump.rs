@@ -56,13 +56,19 @@ impl Dump {
         let mut left = vec!["/".to_owned()];
         while !left.is_empty() {
             let paths = left.split_off(left.len().saturating_sub(NODES_IN_FLIGHT_MAX));
-            for path in &paths {
-                session.send(opcode::GET_DATA, &Writer::new().string(path).byte(0).done());
-                session.send(opcode::GET_ACL, &Writer::new().string(path).done());
-                session.send(opcode::GET_CHILDREN, &Writer::new().string(path).byte(0).done());
-            }
-            for path in paths {
-                let (node, names) = Node::receive(session, &path)?;
+            let mut request = |path: &String| {
+                let (without_watch, alone) =
+                    (Writer::new().string(path).byte(0).done(), Writer::new().string(path).done());
+                let reads = [
+                    (opcode::GET_DATA, &without_watch),
+                    (opcode::GET_ACL, &alone),
+                    (opcode::GET_CHILDREN, &without_watch),
+                ];
+                reads.map(|(op, body)| session.send(op, body))
+            };
+            let xids: Vec<[i32; 3]> = paths.iter().map(&mut request).collect();
+            for (path, xids) in paths.into_iter().zip(xids) {
+                let (node, names) = Node::receive(session, &path, xids)?;
                 let prefix = if path == "/" { "" } else { path.as_str() };
                 left.extend(names.iter().map(|name| format!("{prefix}/{name}")));
                 dump.nodes.insert(path, node);
@@ -116,13 +122,13 @@ impl Dump {
 
 impl Node {
     /// Reads the replies to `getData`, `getACL` and `getChildren`. Returns the znode and the names of its children.
-    fn receive(session: &mut Session, path: &str) -> Result<(Self, Vec<String>), Received> {
-        let mut next = || -> Result<Vec<u8>, Received> {
+    fn receive(session: &mut Session, path: &str, xids: [i32; 3]) -> Result<(Self, Vec<String>), Received> {
+        let mut next = |xid| -> Result<Vec<u8>, Received> {
             let reply = session.receive_reply()?;
-            assert_eq!(reply.err, 0, "a read of {path}");
+            assert_eq!((reply.xid, reply.err), (xid, 0), "a read of {path}");
             Ok(reply.body)
         };
-        let (found, acl, names) = (next()?, next()?, next()?);
+        let (found, acl, names) = (next(xids[0])?, next(xids[1])?, next(xids[2])?);
         let mut found = Reader::new(&found);
         let data = found.buffer().expect("a buffer").map(<[u8]>::to_vec);
         let stat = Stat::read(&mut found).expect("a Stat");
