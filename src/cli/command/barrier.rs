@@ -55,7 +55,7 @@ enum Action {
         /// Number of participants.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         members: u32,
-        /// Maximum time to wait for the other participants to arrive, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        /// Maximum time to wait for the other participants to arrive, as in 30s or 500ms; a plain number is in seconds. After the command, it limits only an outage. By default, wait indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
         /// Command to run, with its arguments.
