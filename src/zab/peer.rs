@@ -492,6 +492,10 @@ impl Peer {
     }
 
     fn end_term(&mut self, successor: Option<Sid>, out: &mut Outbox) {
+        // If the same input has activated the term, the caller must not begin to serve: it could no longer propose.
+        out.retain(|action| {
+            !matches!(action, Action::Stand(ServingState::Leading { .. } | ServingState::Learning { .. }))
+        });
         self.successor = successor;
         // Without a PAUSE, forwarded client requests may have been lost.
         let mut keeps_clients = successor.is_some();

@@ -97,6 +97,22 @@ fn a_member_that_reloads_its_state_keeps_its_vote() {
     }
 }
 
+/// Regression: the server began to lead, and panicked when it proposed a write that had waited for the election.
+#[test]
+fn a_term_that_ends_with_the_input_that_activates_it_is_not_announced() {
+    let mut world = World::new(1);
+    world.nodes.get_mut(&1).unwrap().is_disk_running = false;
+    world.run(1000);
+    assert!(world.step_disk(1), "it saves the accepted epoch, and then waits for the current one");
+    world.act(1, |peer, _, _| peer.request_reload());
+    assert!(world.step_disk(1));
+    assert_eq!((world.nodes[&1].serving, world.nodes[&1].idled), (ServingState::Idle, 0));
+
+    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    world.run(1000);
+    assert_eq!(world.nodes[&1].serving, ServingState::Leading { epoch: Epoch::new(2) });
+}
+
 #[test]
 fn a_follower_or_leader_that_finds_damage_fetches_the_state_of_the_others() {
     for (damaged, leader) in [(1, 3), (3, 2)] {
