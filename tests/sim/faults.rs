@@ -166,6 +166,11 @@ pub enum Fault {
         /// The node.
         node: NodeId,
     },
+    /// A member finds its tree corrupt in memory, if it writes a snapshot or synchronizes a learner during the fault.
+    CorruptTree {
+        /// The node.
+        node: NodeId,
+    },
     /// A file with durable data is damaged.
     Damage {
         /// The node.
@@ -311,6 +316,7 @@ impl fmt::Display for Fault {
             Self::Stall { node, role } => write!(f, "n{node}: the {role} thread is stalled"),
             Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
             Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
+            Self::CorruptTree { node } => write!(f, "n{node}: a snapshot finds the tree corrupt"),
             Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),
             Self::Disaster { remedy, .. } => write!(f, "disaster, and then {remedy:?}"),
             Self::OneWay { from, to } => write!(f, "cut {} -> {}", Nodes(*from), Nodes(*to)),

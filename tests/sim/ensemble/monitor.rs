@@ -34,6 +34,9 @@ use crate::network::contains;
 /// for commits, and one more for the last items of these slices.
 pub const TURN_UNITS_MAX: u64 = 6 * SLICE_UNITS;
 
+/// The mean number of turns until a snapshot finds a corrupt znode. A new leader needs about as many to become active.
+const TURNS_TO_CORRUPTION: usize = 12;
+
 /// The monitor of one server process.
 pub struct ServerMonitor {
     machine: Rc<Machine>,
@@ -66,6 +69,8 @@ struct State {
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
     divergence: Divergence,
+    /// Whether the tree is corrupt in memory, and the member has not noticed yet.
+    is_tree_corrupt: bool,
     /// Whether the log was told to end. Its executor may then exit.
     has_log_ended: bool,
     may_trees_differ: bool,
@@ -125,6 +130,11 @@ impl ServerMonitor {
         self.state.borrow().divergence == Divergence::Happened
     }
 
+    /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).
+    pub fn set_tree_corrupt(&self, is_corrupt: bool) {
+        self.state.borrow_mut().is_tree_corrupt = is_corrupt;
+    }
+
     fn report(&self, report: Report) {
         self.machine.output(Output::Report(report));
     }
@@ -177,8 +187,19 @@ impl ServerMonitor {
                 replica.replace_diverged_tree(Now::read());
             }
             Divergence::Happened if !member.peer().is_damaged() => state.divergence = Divergence::Healed,
+            _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica, member) => {
+                state.is_tree_corrupt = false;
+                drop(state);
+                replica.reload_corrupt_tree();
+            }
             _ => {}
         }
+    }
+
+    /// Decides whether a snapshot, for the disk or for a learner, reaches the corrupt znode in this turn.
+    fn reaches_corrupt_znode(&self, replica: &Replica, member: &Member) -> bool {
+        let syncs_learner = member.peer().handlers().any(|(_, handler)| !handler.is_serving);
+        (syncs_learner || replica.snapshot_control.is_writing()) && self.machine.random_below(TURNS_TO_CORRUPTION) == 0
     }
 }
 

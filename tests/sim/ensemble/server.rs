@@ -111,8 +111,10 @@ impl Server {
 
     /// Begins or ends a fault. It takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
-        if let Fault::Stop { .. } = fault {
-            self.stop.set(StopReason::Signal("SIGTERM"));
+        match fault {
+            Fault::Stop { .. } => _ = self.stop.set(StopReason::Signal("SIGTERM")),
+            Fault::CorruptTree { .. } => self.wires.monitor.set_tree_corrupt(begins),
+            _ => {}
         }
         self.program.on_fault(fault, begins, context);
     }

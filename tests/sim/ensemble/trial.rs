@@ -238,6 +238,14 @@ fn damage(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     }
 }
 
+/// Corrupts the trees of some members in memory. They can reload them, so any number may be affected at once.
+fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    for _ in 0..2 * draw.setup.servers {
+        let fault = Fault::CorruptTree { node: random.below(draw.setup.servers) };
+        plan.faults.push(PlannedFault { begin: random.bits() % draw.span, end: draw.span, fault });
+    }
+}
+
 /// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
 /// depends on an observer.
 fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
@@ -264,6 +272,9 @@ impl Trial for EnsembleTrial {
         let mut plan = self.draw_plan(&mut random, &draw);
         if matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos) && random.chance(40) {
             damage(&mut random, &mut plan, &draw);
+        }
+        if matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos) && random.chance(30) {
+            corrupt_trees(&mut random, &mut plan, &draw);
         }
         plan
     }

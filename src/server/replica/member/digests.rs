@@ -158,7 +158,7 @@ impl Replica {
     }
 
     /// Stops serving at the next tick, and reloads the tree from disk, because a snapshot has found it corrupt.
-    pub(in super::super) fn reload_corrupt_tree(&mut self) {
+    pub fn reload_corrupt_tree(&mut self) {
         tracing::error!(
             "{}: this member stops serving, and reloads its state from disk. Test this host's memory",
             WriteError::CorruptTree
