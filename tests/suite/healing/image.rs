@@ -19,10 +19,13 @@ pub enum Fault {
     ZerosToEnd,
 }
 
-/// A block, by the position of its file among the sorted paths. Members have the same kinds of files, under other names.
+/// A block, identified so that it can also be found on another member, whose files differ in name and number.
 #[derive(Clone, Copy, Debug)]
-pub struct Block {
-    file: usize,
+pub struct Block<'a> {
+    /// The name of its file up to the first dot, such as `segment`.
+    pub kind: &'a str,
+    /// The number of newer files of that kind.
+    age: usize,
     offset: usize,
     /// Whether it is one of the first two of its file, or next to the end of what was written.
     pub is_at_edge: bool,
@@ -41,23 +44,20 @@ impl Image {
     }
 
     /// Returns every block of every file.
-    pub fn blocks(&self) -> Vec<Block> {
-        let blocks = self.files.values().enumerate().flat_map(|(file, bytes)| {
+    pub fn blocks(&self) -> Vec<Block<'_>> {
+        let blocks = self.files.iter().flat_map(|(path, bytes)| {
+            let kind = kind_of(path);
+            let age = self.newest_first(kind).take_while(|(other, _)| *other != path).count();
             let last = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK;
             let block = move |number: usize| Block {
-                file,
+                kind,
+                age,
                 offset: number * BLOCK,
                 is_at_edge: number < 2 || number.abs_diff(last) <= 1,
             };
             (0..bytes.len().div_ceil(BLOCK)).map(block)
         });
         blocks.collect()
-    }
-
-    /// Returns the name of a block's file up to the first dot, such as `segment`.
-    pub fn kind(&self, block: Block) -> &str {
-        let path = self.files.keys().nth(block.file).expect("the block is from this image");
-        path.file_stem().and_then(|stem| stem.to_str()).expect("the server chooses the names")
     }
 
     /// Writes the files back. Existing ones are overwritten in place, so that the directory is not taken for a copy.
@@ -72,16 +72,15 @@ impl Image {
     }
 
     /// Damages a block of the restored files. Returns false if that changes nothing.
-    pub fn damage(&self, block: Block, fault: Fault) -> bool {
+    pub fn damage(&self, block: Block<'_>, fault: Fault) -> bool {
         // This would destroy both copies in a register.
-        if matches!(fault, Fault::ZerosToEnd) && block.offset == 0 && ["epochs", "identity"].contains(&self.kind(block))
-        {
+        if matches!(fault, Fault::ZerosToEnd) && block.offset == 0 && ["epochs", "identity"].contains(&block.kind) {
             return false;
         }
-        let Some((path, original)) = self.files.iter().nth(block.file) else { return false };
+        let Some((path, original)) = self.newest_first(block.kind).nth(block.age) else { return false };
         let mut bytes = original.clone();
         let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else { return false };
-        let mut random = Random::new((block.offset + block.file) as u64);
+        let mut random = Random::new((block.offset + block.age) as u64);
         match fault {
             Fault::Zeros => target.fill(0),
             Fault::ZerosToEnd => bytes[block.offset..].fill(0),
@@ -95,6 +94,14 @@ impl Image {
         fs::write(path, &bytes).expect("the file is ours");
         bytes != *original
     }
+
+    fn newest_first(&self, kind: &str) -> impl Iterator<Item = (&PathBuf, &Vec<u8>)> {
+        self.files.iter().rev().filter(move |(path, _)| kind_of(path) == kind)
+    }
+}
+
+fn kind_of(path: &Path) -> &str {
+    path.file_stem().and_then(|stem| stem.to_str()).expect("the server chooses the names")
 }
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {

@@ -69,7 +69,7 @@ fn filled() -> Ensemble {
     ensemble
 }
 
-fn cases(image: &Image) -> Vec<(Block, Fault)> {
+fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
     let step = number("RINGKEEPER_DAMAGE_STEP", 97) as usize;
     let blocks = image.blocks().into_iter().enumerate().filter(|(at, block)| block.is_at_edge || at % step == 0);
     let faults = |at: usize| FAULTS.into_iter().cycle().skip(at).take(if step == 1 { FAULTS.len() } else { 1 });
@@ -98,13 +98,13 @@ fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
         if !image.damage(block, fault) {
             continue;
         }
-        let case = format!("{fault:?} in {block:?} of {}", image.kind(block));
+        let case = format!("{fault:?} in {block:?}");
         let history = start(ensemble, 0);
         assert!(history.as_ref().is_none_or(|history| *history == intact), "{case}: {history:?} instead of {intact}");
         ensemble.wait_until_serving(0);
         assert_has_all_writes(ensemble, 0, &case);
         let outcome = if history.is_some() { "started with all its data" } else { "fetched the state" };
-        *counts.entry((image.kind(block).to_owned(), outcome)).or_default() += 1;
+        *counts.entry((block.kind.to_owned(), outcome)).or_default() += 1;
     }
     ensemble.kill(0);
     image.restore();
@@ -143,7 +143,7 @@ fn damage_to_a_majority_never_loses_data_silently() {
         if !images[0].damage(block, fault) || !images[1].damage(block, fault) {
             continue;
         }
-        let case = format!("{fault:?} in {block:?} of {}", images[0].kind(block));
+        let case = format!("{fault:?} in {block:?}");
         let voters = [2, 0, 1].into_iter().filter(|index| start(&mut ensemble, *index).is_some()).count();
         let outcome = if voters < 2 {
             (0..3).for_each(|index| assert_not_serving(&ensemble, index));
@@ -153,7 +153,7 @@ fn damage_to_a_majority_never_loses_data_silently() {
             assert_has_all_writes(&ensemble, 2, &case);
             "served all data"
         };
-        *counts.entry((images[0].kind(block).to_owned(), outcome)).or_default() += 1;
+        *counts.entry((block.kind.to_owned(), outcome)).or_default() += 1;
         (0..3).for_each(|index| ensemble.kill(index));
     }
     print(&counts);
