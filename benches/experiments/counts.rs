@@ -27,7 +27,7 @@ pub(super) const SYSTEM_CALL: &str = "raw_syscalls:sys_enter";
 /// The tree operations whose instructions are counted.
 const OPERATIONS: [&str; 3] = ["get", "set", "create"];
 /// The steps in the first run. The second run does twice as many, so the difference is the cost of this many steps
-/// alone.
+/// alone. A setup with fewer znodes than this takes one step for each.
 const STEPS_COUNT: u32 = 20_000;
 /// The mimalloc function that frees memory. In the long run it is called once per allocation.
 const FREE: &str = "mi_free";
@@ -49,7 +49,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     }
     if let Program::Ringkeeper(_) = trial.program {
         for operation in OPERATIONS {
-            if let Some(instructions) = instructions(operation)? {
+            if let Some(instructions) = instructions(operation, STEPS_COUNT.min(trial.setup.million))? {
                 trial.add(&format!("{operation}: the tree's instructions"), instructions);
             }
         }
@@ -171,11 +171,11 @@ fn perf_probe(arguments: &[&str]) -> bool {
 
 /// Returns the instructions needed to prepare and apply a request, or to look up a znode. Returns `None` without
 /// `valgrind`.
-fn instructions(operation: &str) -> io::Result<Option<f64>> {
+fn instructions(operation: &str, steps: u32) -> io::Result<Option<f64>> {
     let program = std::env::current_exe()?;
     let collected = |count: u32| collected(&program, operation, count);
-    let (Some(once), Some(twice)) = (collected(STEPS_COUNT)?, collected(STEPS_COUNT * 2)?) else { return Ok(None) };
-    Ok(Some((twice - once) / f64::from(STEPS_COUNT)))
+    let (Some(once), Some(twice)) = (collected(steps)?, collected(steps * 2)?) else { return Ok(None) };
+    Ok(Some((twice - once) / f64::from(steps)))
 }
 
 fn collected(program: &Path, operation: &str, count: u32) -> io::Result<Option<f64>> {
