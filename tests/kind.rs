@@ -84,6 +84,7 @@ impl Kind {
             Self::ZooKeeper380 => "jars-3.8.0",
         };
         let mut command = peers::java_of(ZOOKEEPER_HEAP_MIB, &peers::server_class_path(jars, is_logged));
+        command.args(peers::class_archive_option(jars, is_logged));
         if is_logged {
             command.args(LOGGERS.map(|setting| format!("-Dorg.slf4j.simpleLogger.{setting}")));
         }

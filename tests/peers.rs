@@ -16,7 +16,13 @@ use crate::command;
 use crate::needs::{self, installed};
 
 /// The options of a JVM that must start quickly, and ends before its optimizing compiler would pay off.
-const SHORT_LIVED_JVM: [&str; 4] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"];
+const SHORT_LIVED_JVM: [&str; 5] = [
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:CompileThresholdScaling=5",
+    "-Xshare:auto",
+    "-XX:-UsePerfData",
+];
 
 /// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {
@@ -50,16 +56,26 @@ pub fn class_path(first: Option<&Path>) -> OsString {
 /// Returns the class path of a server whose jars are in the directory `jars`. `is_logged` adds a logging backend.
 pub fn server_class_path(jars: &str, is_logged: bool) -> OsString {
     let mut path = OsString::new();
+    for folder in server_folders(jars, is_logged) {
+        path.push(installed(directory().join(folder)));
+        path.push("/*:");
+    }
+    path
+}
+
+/// Returns the JVM option that maps the parsed classes of that class path, if `tests/setup` has archived them.
+pub fn class_archive_option(jars: &str, is_logged: bool) -> Option<String> {
+    let archive = directory().join("classes").join(server_folders(jars, is_logged).join("+"));
+    archive.exists().then(|| format!("-XX:SharedArchiveFile={}", archive.display()))
+}
+
+fn server_folders(jars: &str, is_logged: bool) -> Vec<&str> {
     // Debian's logging library works with both versions. It must come first, because the jars of 3.9.5 have a newer API
     // without a backend. The jars of 3.8.0 have neither.
     let log = (is_logged || jars != "jars").then_some("jars-log");
     // The AdminServer of 3.9.5 needs Jetty.
     let admin = (jars == "jars").then_some("jars-jetty");
-    for folder in log.into_iter().chain([jars]).chain(admin) {
-        path.push(installed(directory().join(folder)));
-        path.push("/*:");
-    }
-    path
+    log.into_iter().chain([jars]).chain(admin).collect()
 }
 
 /// Returns the command for a small, fast-starting JVM. `heap_mib` limits its memory, since many run in parallel.
