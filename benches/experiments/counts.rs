@@ -27,7 +27,7 @@ pub(super) const SYSTEM_CALL: &str = "raw_syscalls:sys_enter";
 /// The tree operations whose instructions are counted.
 const OPERATIONS: [&str; 3] = ["get", "set", "create"];
 /// The steps in the first run. The second run does twice as many, so the difference is the cost of this many steps
-/// alone. A setup with fewer znodes than this takes one step for each.
+/// alone. It is limited to `Setup::million`, so that test runs are short.
 const STEPS_COUNT: u32 = 20_000;
 /// The mimalloc function that frees memory. In the long run it is called once per allocation.
 const FREE: &str = "mi_free";
