@@ -16,13 +16,7 @@ use crate::command;
 use crate::needs::{self, installed};
 
 /// The options of a JVM that must start quickly, and ends before its optimizing compiler would pay off.
-const SHORT_LIVED_JVM: [&str; 5] = [
-    "-XX:+UseSerialGC",
-    "-XX:TieredStopAtLevel=1",
-    "-XX:CompileThresholdScaling=5",
-    "-Xshare:auto",
-    "-XX:-UsePerfData",
-];
+const SHORT_LIVED_JVM: [&str; 4] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData"];
 
 /// Returns the directory that `tests/setup` installs into.
 pub fn directory() -> PathBuf {

@@ -35,8 +35,6 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let build_dir = tempfile::TempDir::with_prefix("ringkeeper-classes-")?;
     let classes = peers::compile_java("CuratorRecipes.java", build_dir.path());
     let mut java = peers::java(256, Some(&classes));
-    // The tests delay compilation, which would slow Curator down.
-    java.arg("-XX:CompileThresholdScaling=1");
     java.arg("CuratorRecipes");
     let mut python = peers::python();
     python.arg(peers::sources().join("kazoo_recipes.py"));
