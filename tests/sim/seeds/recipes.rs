@@ -39,7 +39,9 @@ fn injected_bugs_are_detected() {
         (Recipe::Topic, wrong_watch),
         (Recipe::Barrier, wrong_watch),
     ] {
-        let trial = RecipeTrial { recipe: Some(recipe), profile: Profile::Partitions, mistake: Some(mistake) };
+        // A request is repeated only if its reply is lost, which frequent elections make likely.
+        let profile = if mistake == blind { Profile::Elections } else { Profile::Partitions };
+        let trial = RecipeTrial { recipe: Some(recipe), profile, mistake: Some(mistake) };
         let found = first_failure(&trial, 1..=SEEDS_MAX);
         assert!(found.is_some(), "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds");
     }

@@ -84,6 +84,10 @@ impl ProxyTrial {
             proxies.break_percent = random.pick(&[0, 2, 10]);
             // A failure right after the reply to such an auth packet closes the connection.
             proxies.late_auth_percent = random.pick(&[0, 10, 40]);
+            if self.bug == Some(ProxyBug::BackdatesAuth) {
+                // It shows only in a replay after a late auth packet.
+                (ring_bytes, proxies.break_percent, proxies.late_auth_percent) = (RING_BYTES_MAX, 10, 10);
+            }
         }
         // A move can take the session from a client that has just reconnected, so seamless runs have only one of the two.
         match self.ensemble.profile {
