@@ -21,11 +21,8 @@ use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
 use sim::paxos::Bug;
 use sim::paxos::trial::PaxosTrial;
-use sim::run::{Failure, Range, Summary, Trial, run_seeds};
-use sim::trace::Detail;
-
-/// The number of trace lines printed for a failing seed. The failure is at the end of the trace.
-const TAIL_LINES: usize = 120;
+use sim::run::{Failure, Range, Summary, Trial, play, run_seeds};
+use sim::trace::{Detail, TAIL_LINES};
 
 const DETAILS: [(&str, Detail); 3] =
     [("none", Detail::Nothing), ("notes", Detail::Notes), ("messages", Detail::Messages)];
@@ -148,7 +145,7 @@ impl Options {
     fn play_one(&self, trial: &impl Trial) -> ExitCode {
         let (seed, plan) = (self.seed, trial.plan(self.seed));
         println!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
-        let outcome = trial.play(seed, plan, self.detail);
+        let outcome = play(trial, seed, plan, self.detail);
         println!("{}", outcome.trace);
         let verdict = outcome.result.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
         let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
@@ -173,7 +170,7 @@ impl Options {
 
     fn report(&self, failure: &Failure) {
         let Failure { seed, message, plan, dropped, trace } = failure;
-        if let Some(trace) = trace.as_ref().filter(|_| self.detail > Detail::Nothing) {
+        if self.detail > Detail::Nothing {
             trace.tail(TAIL_LINES).for_each(|line| println!("{line}"));
         }
         println!("\nFAILED: {message}");

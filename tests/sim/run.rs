@@ -56,8 +56,8 @@ pub struct Failure {
     pub plan: FaultPlan,
     /// The number of faults that shrinking removed.
     pub dropped: usize,
-    /// The full trace of the run with the shrunk plan, or `None` if the run panicked.
-    pub trace: Option<Trace>,
+    /// The full trace of the run with the shrunk plan.
+    pub trace: Trace,
 }
 
 /// The result of running a range of seeds.
@@ -87,10 +87,10 @@ pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
                     if seed >= end || seed > lowest.load(Ordering::Relaxed) {
                         return;
                     }
-                    let (verdict, story) = play(trial, seed, trial.plan(seed), Detail::Nothing);
-                    events.fetch_add(story.as_ref().map_or(0, Trace::events), Ordering::Relaxed);
-                    fingerprint.fetch_add(story.as_ref().map_or(0, Trace::fingerprint), Ordering::Relaxed);
-                    if verdict.is_err() {
+                    let Outcome { result, trace } = play(trial, seed, trial.plan(seed), Detail::Nothing);
+                    events.fetch_add(trace.events(), Ordering::Relaxed);
+                    fingerprint.fetch_add(trace.fingerprint(), Ordering::Relaxed);
+                    if result.is_err() {
                         lowest.fetch_min(seed, Ordering::Relaxed);
                     }
                 }
@@ -118,19 +118,16 @@ pub fn assert_passes(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) {
 
 /// Runs `seeds` on this thread until one fails, and returns it with the violation.
 pub fn first_failure(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
-    seeds.into_iter().find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).0.err()?)))
+    seeds.into_iter().find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).result.err()?)))
 }
 
-/// Runs one seed and converts a panic into an error. Such a run prints the end of its trace instead of returning it.
-fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> (Result<(), String>, Option<Trace>) {
-    match catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))) {
-        Ok(outcome) => (outcome.result, Some(outcome.trace)),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-            (Err(format!("panicked: {text}")), None)
-        }
-    }
+/// Runs one seed, and converts a panic into an error.
+pub fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+    catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+        Outcome { result: Err(format!("panicked: {text}")), trace: Trace::of_panicked_run() }
+    })
 }
 
 /// Removes as many faults as possible while the seed still fails, even if the failure changes.
@@ -143,13 +140,13 @@ fn shrink(trial: &impl Trial, seed: u64) -> Failure {
         index -= 1;
         plays += 1;
         let smaller = plan.without(index);
-        if play(trial, seed, smaller.clone(), Detail::Nothing).0.is_err() {
+        if play(trial, seed, smaller.clone(), Detail::Nothing).result.is_err() {
             plan = smaller;
             // Faults that were needed before may be removable now, so start over.
             index = plan.faults.len();
         }
     }
-    let (verdict, story) = play(trial, seed, plan.clone(), Detail::Messages);
-    let message = verdict.expect_err("a run is deterministic, so it fails again");
-    Failure { seed, message, dropped: planned - plan.faults.len(), plan, trace: story }
+    let Outcome { result, trace } = play(trial, seed, plan.clone(), Detail::Messages);
+    let message = result.expect_err("a run is deterministic, so it fails again");
+    Failure { seed, message, dropped: planned - plan.faults.len(), plan, trace }
 }

@@ -6,6 +6,7 @@
 //! Invariant: two runs with the same fingerprint had the same events at the same times. Recording a trace never affects
 //! the run.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -26,6 +27,9 @@ pub enum Detail {
 /// The maximum number of lines in a trace. The oldest lines are dropped.
 const LINES_MAX: usize = 100_000;
 
+/// The number of lines that are printed for a failing seed. The failure is at the end of the trace.
+pub const TAIL_LINES: usize = 120;
+
 /// The trace of one run.
 #[derive(Debug)]
 pub struct Trace {
@@ -39,6 +43,11 @@ impl Trace {
     /// Creates an empty trace.
     pub fn new(detail: Detail) -> Self {
         Self { detail, lines: VecDeque::new(), fingerprint: Fingerprint(0), events: 0 }
+    }
+
+    /// Takes the trace of the run whose panic this thread has just caught. It is empty if the run had not begun.
+    pub fn of_panicked_run() -> Self {
+        UNWOUND.take().unwrap_or_else(|| Self::new(Detail::Nothing))
     }
 
     /// Hashes an event into the fingerprint.
@@ -81,14 +90,18 @@ impl Trace {
     }
 }
 
-/// The number of lines that are printed if a run panics.
-const PANIC_TAIL_LINES: usize = 200;
+thread_local! {
+    /// The trace of the last run that panicked on this thread.
+    static UNWOUND: Cell<Option<Trace>> = const { Cell::new(None) };
+}
 
-/// A run that panics returns no trace, so its end is printed here.
+/// A run that panics cannot return its trace, so it is kept for [`Trace::of_panicked_run`].
 impl Drop for Trace {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.tail(PANIC_TAIL_LINES).for_each(|line| println!("{line}"));
+            let kept = Trace { lines: std::mem::take(&mut self.lines), ..*self };
+            // Dropping an earlier trace now would run this method again.
+            std::mem::forget(UNWOUND.replace(Some(kept)));
         }
     }
 }

@@ -26,7 +26,7 @@ mod sessions;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use sim::trace::Detail;
+use sim::trace::{Detail, TAIL_LINES, Trace};
 
 /// The number of seeds for a scenario that costs little.
 const SEEDS: u64 = 6;
@@ -51,10 +51,12 @@ fn for_seeds(count: u64, scenario: impl Fn(Seed)) {
     let count = std::env::var("RINGKEEPER_SEEDS").map_or(count, |count| count.parse().expect("it is a number"));
     assert!(count > 0, "RINGKEEPER_SEEDS must be at least 1");
     for number in 1..=count {
-        if catch_unwind(AssertUnwindSafe(|| scenario(Seed { number, detail: Detail::Nothing }))).is_err() {
+        let fails = |detail| catch_unwind(AssertUnwindSafe(|| scenario(Seed { number, detail }))).is_err();
+        if fails(Detail::Nothing) {
             println!("seed {number} has failed, and runs again with a trace");
-            scenario(Seed { number, detail: Detail::Notes });
-            panic!("seed {number} passed when it ran again, so the run is not deterministic");
+            assert!(fails(Detail::Notes), "seed {number} passed when it ran again, so the run is not deterministic");
+            Trace::of_panicked_run().tail(TAIL_LINES).for_each(|line| println!("{line}"));
+            panic!("seed {number} has failed");
         }
     }
 }

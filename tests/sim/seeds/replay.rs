@@ -17,3 +17,18 @@ fn two_processes_have_the_same_runs() {
         assert_eq!(fingerprint(protocol, profile), fingerprint(protocol, profile), "{protocol}, {profile}");
     }
 }
+
+/// The replay of a run that panicked printed only the end of its trace, and no result.
+#[test]
+fn the_suggested_command_prints_the_whole_trace_of_a_panic() {
+    let failing_output = |arguments: &str| {
+        let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments.split_whitespace()).output();
+        let output = output.expect("the simulator starts");
+        assert_eq!(output.status.code(), Some(1), "sim {arguments}");
+        String::from_utf8(output.stdout).expect("its output is text")
+    };
+    let report = failing_output("--bug TrustsStaleList --seeds 200 --jobs 1");
+    let trace = failing_output(report.rsplit_once("run: sim ").expect("the report suggests a command").1);
+    assert!(trace.lines().any(|line| line.trim_start().starts_with("0.")), "the first millisecond is missing");
+    assert!(trace.contains("FAILED, panicked: member lists"));
+}
