@@ -298,7 +298,8 @@ impl Trial for StaleListTrial {
 }
 
 impl EnsembleTrial {
-    /// Switches on the operator's requests, local sessions, read-only mode and tight races, each in some runs.
+    /// Switches on the operator's requests, local sessions, read-only mode, tight races and connection limits, each in
+    /// some runs.
     fn draw_features(&self, random: &mut Random, setup: &mut Setup, nodes: usize) {
         if random.chance(33) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
             // Authorization of the operator's requests is not under test.
@@ -318,6 +319,12 @@ impl EnsembleTrial {
         // A session that is closed has requests in flight only if they race with the operator's.
         if random.chance(25) || setup.control_weights == ONLY_CLOSES {
             (setup.are_clients_in_step, setup.preemption_percent) = (true, random.pick(&[3, 10, 30]));
+        }
+        // A client reaches these limits if the server still has a connection that the client has given up.
+        if random.chance(15) {
+            setup.deployment.set("maxClientCnxns=1");
+        } else if random.chance(10) {
+            setup.deployment.set(&format!("maxCnxns={}", nodes - setup.servers));
         }
     }
 
