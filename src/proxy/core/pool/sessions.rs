@@ -93,7 +93,7 @@ impl Pool {
     }
 
     /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. A move that
-    /// has overtaken the health check cannot be what delays it.
+    /// began a whole interval after the health check cannot be what delays it.
     pub(in crate::core) fn on_move_answered(&mut self, name: &str, connected_at: Millis, now: Millis) {
         let Some(at) = self.index_of(name) else { return };
         if !self.members[at].check.is_waiting_for(self.settings.check_interval_ms, connected_at) {
