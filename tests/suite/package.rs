@@ -264,6 +264,7 @@ fn shell_scripts_pass_shellcheck() {
         "tests/quick",
         "tests/skippable",
         "tests/sim/coverage",
+        "tests/sim/sweep",
         "tests/large-host",
         "tests/large-host-guest",
         ".ci/run",
