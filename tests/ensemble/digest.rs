@@ -4,7 +4,8 @@
 //!
 //! A Java member legitimately reports mismatches while it builds its tree from a fuzzy snapshot: its own at startup, or
 //! the leader's until NEWLEADER. The tree is then in a state that never existed on any member. Such runs are accepted
-//! if they end.
+//! if they end. So are those that begin as the member ends a term: it applies the rest of its log without waiting for its
+//! commit thread, which may still be applying an earlier transaction.
 
 use super::Ensemble;
 use crate::four_letter;
@@ -18,6 +19,9 @@ const LOADER: &str = "[main]";
 const REBUILD_START: [&str; 2] = ["Getting a snapshot from leader", "Truncating log to get in sync with the leader"];
 /// The log message after which the tree must match again.
 const REBUILD_END: &str = "Learner received NEWLEADER message";
+/// The log message with which a member tells its commit thread to stop, and that thread's last message.
+const COMMITS_STOPPING: &str = "CommitProcessor - Shutting down";
+const COMMITS_STOPPED: &str = "CommitProcessor exited loop";
 /// The log message that marks a new term.
 const ELECTED: &str = "LEADER ELECTION TOOK";
 /// The name of the counter in `mntr`.
@@ -54,21 +58,25 @@ impl Ensemble {
     /// If one has.
     pub fn check_digests(&self) {
         for index in 0..self.size() {
-            let found = self.digest_mismatches(index);
-            assert!(found.is_empty(), "member {index} ({}): {}", self.member(index).kind(), found.join("\n"));
+            let (member, found) = (self.member(index), self.digest_mismatches(index));
+            assert!(found.is_empty(), "member {index} ({}): {}\n{}", member.kind(), found.join("\n"), member.log());
         }
     }
 }
 
 fn mismatches(log: &str) -> Vec<String> {
-    let mut is_loading = false;
+    let (mut is_loading, mut is_stopping) = (false, false);
     let mut found = Vec::new();
     for line in log.lines() {
         if REBUILD_START.iter().any(|text| line.contains(text)) {
             is_loading = true;
         } else if line.contains(REBUILD_END) || line.contains(ELECTED) {
             is_loading = false;
-        } else if line.contains(MISMATCH_START) && !is_loading && !line.contains(LOADER) {
+        } else if line.contains(COMMITS_STOPPING) {
+            (is_loading, is_stopping) = (true, true);
+        } else if line.contains(COMMITS_STOPPED) || line.contains(LOADER) {
+            is_stopping = false;
+        } else if line.contains(MISMATCH_START) && !is_loading && !is_stopping {
             found.push(line.to_owned());
         }
     }
@@ -93,5 +101,15 @@ mod tests {
         );
         let found = mismatches(&log);
         assert_eq!(found, [begins(1).trim_end(), begins(3).trim_end()]);
+    }
+
+    /// On a busy host, a test failed because a follower's commit thread ran late after its leader was killed.
+    #[test]
+    fn a_mismatch_is_legal_until_both_the_commit_thread_and_the_election_have_ended() {
+        for [first, second] in [[COMMITS_STOPPED, ELECTED], [ELECTED, COMMITS_STOPPED], [LOADER, ELECTED]] {
+            let [one, two, three] = [1, 2, 3].map(|zxid| format!("{MISMATCH_START}{zxid}"));
+            let log = [COMMITS_STOPPING, &one, first, &two, second, &three].join("\n");
+            assert_eq!(mismatches(&log), [three]);
+        }
     }
 }
