@@ -189,6 +189,7 @@ impl<'o> Writer<'o> {
     }
 
     /// Writes raw bytes without a length prefix.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
@@ -199,11 +200,13 @@ impl<'o> Writer<'o> {
     }
 
     /// Writes an `int`.
+    #[inline]
     pub fn i32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a `long`.
+    #[inline]
     pub fn i64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
@@ -217,11 +220,13 @@ impl<'o> Writer<'o> {
     ///
     /// # Panics
     /// If `count` exceeds `i32::MAX`. Nothing that arrived in a frame or fits in a reply is that large.
+    #[inline]
     pub fn count(&mut self, count: Option<usize>) {
         self.i32(count.map_or(-1, |count| i32::try_from(count).expect("a length on the wire is below 2 GiB")));
     }
 
     /// Writes a `buffer`.
+    #[inline]
     pub fn buffer(&mut self, bytes: Option<&[u8]>) {
         self.count(bytes.map(<[u8]>::len));
         self.raw(bytes.unwrap_or_default());
@@ -246,6 +251,7 @@ impl Record<'_> for i32 {
     fn decode(reader: &mut Reader<'_>) -> Result<i32, DecodeError> {
         reader.i32()
     }
+    #[inline]
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.i32(*self);
     }
@@ -256,6 +262,7 @@ impl Record<'_> for i64 {
     fn decode(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
         reader.i64()
     }
+    #[inline]
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.i64(*self);
     }

@@ -107,6 +107,7 @@ impl Backlog {
 }
 
 impl AddAssign for Backlog {
+    #[inline]
     fn add_assign(&mut self, other: Backlog) {
         self.requests += other.requests;
         self.writes += other.writes;
@@ -118,6 +119,7 @@ impl AddAssign for Backlog {
 }
 
 impl SubAssign for Backlog {
+    #[inline]
     fn sub_assign(&mut self, other: Backlog) {
         self.requests -= other.requests;
         self.writes -= other.writes;
