@@ -52,14 +52,21 @@ impl Ensemble {
         (0..self.size()).map(count).collect()
     }
 
-    /// Checks that no Java member has logged an unexpected digest mismatch.
+    /// Checks that no Java member has logged an unexpected digest mismatch, and that the expected ones have ended. All
+    /// members must be serving.
     ///
     /// # Panics
-    /// If one has.
+    /// If one has logged such a mismatch, or counts another one.
     pub fn check_digests(&self) {
         for index in 0..self.size() {
             let (member, found) = (self.member(index), self.digest_mismatches(index));
             assert!(found.is_empty(), "member {index} ({}): {}\n{}", member.kind(), found.join("\n"), member.log());
+            if member.kind().is_java() && member.log().contains(MISMATCH_START) {
+                let before = self.digest_mismatch_counts();
+                // The dump opens and closes a session, and both transactions have a digest.
+                self.dump(index);
+                assert_eq!(self.digest_mismatch_counts(), before, "the digest mismatches continue\n{}", member.log());
+            }
         }
     }
 }
