@@ -151,119 +151,119 @@ pub mod replica {
     }
 }
 pub mod serve {
-    pub use ::server::serve::ReaderAction as Next;
-    pub use ::server::serve::connection::client_link;
-    pub use ::server::serve::read::listing;
-    pub use ::server::serve::read::multi_read;
-    pub use ::server::serve::reply as answer;
-    pub use ::server::serve::*;
+    pub use ::server::frontend::ReaderAction as Next;
+    pub use ::server::frontend::connection::client_link;
+    pub use ::server::frontend::read::listing;
+    pub use ::server::frontend::read::multi_read;
+    pub use ::server::frontend::reply as answer;
+    pub use ::server::frontend::*;
     pub mod arrival {
-        pub use ::server::serve::connection::incoming::IncomingConnection as Arrival;
-        pub use ::server::serve::connection::incoming::PortTlsMode as Greeting;
-        pub use ::server::serve::connection::incoming::*;
+        pub use ::server::frontend::connection::incoming::IncomingConnection as Arrival;
+        pub use ::server::frontend::connection::incoming::PortTlsMode as Greeting;
+        pub use ::server::frontend::connection::incoming::*;
     }
     pub mod auth {
-        pub use ::server::serve::auth::ANONYMOUS_SCHEME as NOBODY;
-        pub use ::server::serve::auth::AuthOutcome as Verdict;
-        pub use ::server::serve::auth::*;
+        pub use ::server::frontend::auth::ANONYMOUS_SCHEME as NOBODY;
+        pub use ::server::frontend::auth::AuthOutcome as Verdict;
+        pub use ::server::frontend::auth::*;
     }
     pub mod browse {
-        pub use ::server::serve::inspect::browse::NodeQuery as Wish;
-        pub use ::server::serve::inspect::browse::NodeView as Shown;
-        pub use ::server::serve::inspect::browse::*;
+        pub use ::server::frontend::inspect::browse::NodeQuery as Wish;
+        pub use ::server::frontend::inspect::browse::NodeView as Shown;
+        pub use ::server::frontend::inspect::browse::*;
     }
     pub mod budget {
-        pub use ::server::serve::limits::budget::CHECK_INTERVAL as LOOK_PAUSE;
-        pub use ::server::serve::limits::budget::MemoryBudget as Budget;
-        pub use ::server::serve::limits::budget::*;
+        pub use ::server::frontend::limits::budget::CHECK_INTERVAL as LOOK_PAUSE;
+        pub use ::server::frontend::limits::budget::MemoryBudget as Budget;
+        pub use ::server::frontend::limits::budget::*;
     }
     pub mod connection {
-        pub use ::server::serve::connection::RequestContext as Question;
-        pub use ::server::serve::connection::Stall as Standstill;
-        pub use ::server::serve::connection::*;
+        pub use ::server::frontend::connection::RequestContext as Question;
+        pub use ::server::frontend::connection::Stall as Standstill;
+        pub use ::server::frontend::connection::*;
     }
     pub mod connections {
-        pub use ::server::serve::connection::tasks::ClientListener as Door;
-        pub use ::server::serve::connection::tasks::apply_reloads as hear_reloads;
-        pub use ::server::serve::connection::tasks::check_connections as look_after;
-        pub use ::server::serve::connection::tasks::deliver_kerberos_results as hear_tickets;
-        pub use ::server::serve::connection::tasks::serve_node_queries as show_nodes;
-        pub use ::server::serve::connection::tasks::serve_status_queries as answer_desk;
-        pub use ::server::serve::connection::tasks::time_out_status_queries as watch_surveys;
-        pub use ::server::serve::connection::tasks::*;
+        pub use ::server::frontend::connection::tasks::ClientListener as Door;
+        pub use ::server::frontend::connection::tasks::apply_reloads as hear_reloads;
+        pub use ::server::frontend::connection::tasks::check_connections as look_after;
+        pub use ::server::frontend::connection::tasks::deliver_kerberos_results as hear_tickets;
+        pub use ::server::frontend::connection::tasks::serve_node_queries as show_nodes;
+        pub use ::server::frontend::connection::tasks::serve_status_queries as answer_desk;
+        pub use ::server::frontend::connection::tasks::time_out_status_queries as watch_surveys;
+        pub use ::server::frontend::connection::tasks::*;
     }
     pub mod heavy {
-        pub use ::server::serve::inspect::top::BYTES_PER_REQUEST as BYTES_OF_A_REQUEST;
-        pub use ::server::serve::inspect::top::SAMPLE_INTERVAL as ONE_IN;
-        pub use ::server::serve::inspect::top::SampledClient as Client;
-        pub use ::server::serve::inspect::top::SketchEntry as Load;
-        pub use ::server::serve::inspect::top::TopSamples as Seen;
-        pub use ::server::serve::inspect::top::TopSketch as Sketch;
-        pub use ::server::serve::inspect::top::*;
+        pub use ::server::frontend::inspect::top::BYTES_PER_REQUEST as BYTES_OF_A_REQUEST;
+        pub use ::server::frontend::inspect::top::SAMPLE_INTERVAL as ONE_IN;
+        pub use ::server::frontend::inspect::top::SampledClient as Client;
+        pub use ::server::frontend::inspect::top::SketchEntry as Load;
+        pub use ::server::frontend::inspect::top::TopSamples as Seen;
+        pub use ::server::frontend::inspect::top::TopSketch as Sketch;
+        pub use ::server::frontend::inspect::top::*;
     }
     pub mod line {
-        pub use ::server::serve::limits::backpressure::PauseCause as Cause;
-        pub use ::server::serve::limits::backpressure::ReadPass as Turn;
-        pub use ::server::serve::limits::backpressure::WaitPosition as Place;
-        pub use ::server::serve::limits::backpressure::WaitQueues as Lines;
-        pub use ::server::serve::limits::backpressure::*;
+        pub use ::server::frontend::limits::backpressure::PauseCause as Cause;
+        pub use ::server::frontend::limits::backpressure::ReadPass as Turn;
+        pub use ::server::frontend::limits::backpressure::WaitPosition as Place;
+        pub use ::server::frontend::limits::backpressure::WaitQueues as Lines;
+        pub use ::server::frontend::limits::backpressure::*;
     }
     pub mod login {
-        pub use ::server::serve::auth::login::SaslState as Login;
-        pub use ::server::serve::auth::login::SaslStep as Step;
-        pub use ::server::serve::auth::login::*;
+        pub use ::server::frontend::auth::login::SaslState as Login;
+        pub use ::server::frontend::auth::login::SaslStep as Step;
+        pub use ::server::frontend::auth::login::*;
     }
     pub mod pieces {
-        pub use ::server::serve::read::chunked_reply::ChunkedReply as Pieces;
-        pub use ::server::serve::read::chunked_reply::*;
+        pub use ::server::frontend::read::chunked_reply::ChunkedReply as Pieces;
+        pub use ::server::frontend::read::chunked_reply::*;
     }
     pub mod secure {
-        pub use ::server::serve::connection::tls::ClientTlsAcceptor as Greeter;
-        pub use ::server::serve::connection::tls::TlsRejection as Refusal;
-        pub use ::server::serve::connection::tls::*;
+        pub use ::server::frontend::connection::tls::ClientTlsAcceptor as Greeter;
+        pub use ::server::frontend::connection::tls::TlsRejection as Refusal;
+        pub use ::server::frontend::connection::tls::*;
     }
     pub mod survey {
-        pub use ::server::serve::inspect::status_query::STATUS_QUERY_TIMEOUT as SURVEY_MAX;
-        pub use ::server::serve::inspect::status_query::*;
+        pub use ::server::frontend::inspect::status_query::STATUS_QUERY_TIMEOUT as SURVEY_MAX;
+        pub use ::server::frontend::inspect::status_query::*;
     }
     pub mod sys {
         pub use crate::sys::mi_collect;
     }
     pub mod throttle {
-        pub use ::server::serve::limits::throttle::HandshakeKind as Wish;
-        pub use ::server::serve::limits::throttle::*;
+        pub use ::server::frontend::limits::throttle::HandshakeKind as Wish;
+        pub use ::server::frontend::limits::throttle::*;
     }
     pub mod tickets {
-        pub use ::server::serve::auth::kerberos::KerberosVerifier as Tickets;
-        pub use ::server::serve::auth::kerberos::VerifyRequest as Task;
-        pub use ::server::serve::auth::kerberos::VerifyResult as Judged;
-        pub use ::server::serve::auth::kerberos::*;
+        pub use ::server::frontend::auth::kerberos::KerberosVerifier as Tickets;
+        pub use ::server::frontend::auth::kerberos::VerifyRequest as Task;
+        pub use ::server::frontend::auth::kerberos::VerifyResult as Judged;
+        pub use ::server::frontend::auth::kerberos::*;
     }
     pub mod words {
-        pub use ::server::serve::four_letter::*;
+        pub use ::server::frontend::four_letter::*;
         pub mod facts {
-            pub use ::server::serve::four_letter::status::EnsembleStatus as EnsembleFacts;
-            pub use ::server::serve::four_letter::status::LearnerStatus as MemberFacts;
-            pub use ::server::serve::four_letter::status::ReplicaStatus as ReplicaFacts;
-            pub use ::server::serve::four_letter::status::RoleStatus as Facts;
-            pub use ::server::serve::four_letter::status::ServeStatus as ServeFacts;
-            pub use ::server::serve::four_letter::status::StatusQueryId as SurveyId;
-            pub use ::server::serve::four_letter::status::*;
+            pub use ::server::frontend::four_letter::status::EnsembleStatus as EnsembleFacts;
+            pub use ::server::frontend::four_letter::status::FrontendStatus as ServeFacts;
+            pub use ::server::frontend::four_letter::status::LearnerStatus as MemberFacts;
+            pub use ::server::frontend::four_letter::status::ReplicaStatus as ReplicaFacts;
+            pub use ::server::frontend::four_letter::status::RoleStatus as Facts;
+            pub use ::server::frontend::four_letter::status::StatusQueryId as SurveyId;
+            pub use ::server::frontend::four_letter::status::*;
         }
         pub mod known {
-            pub use ::server::serve::four_letter::status_report::StatusReport as Report;
-            pub use ::server::serve::four_letter::status_report::*;
+            pub use ::server::frontend::four_letter::status_report::StatusReport as Report;
+            pub use ::server::frontend::four_letter::status_report::*;
         }
         pub mod report {
             pub use ::proto::VERSION_TEXT;
-            pub use ::server::serve::four_letter::report::ConnSessionStatus as SessionFacts;
-            pub use ::server::serve::four_letter::report::ConnStatus as ConnFacts;
-            pub use ::server::serve::four_letter::report::ServerSummary as Summary;
-            pub use ::server::serve::four_letter::report::*;
+            pub use ::server::frontend::four_letter::report::ConnSessionStatus as SessionFacts;
+            pub use ::server::frontend::four_letter::report::ConnStatus as ConnFacts;
+            pub use ::server::frontend::four_letter::report::ServerSummary as Summary;
+            pub use ::server::frontend::four_letter::report::*;
         }
         pub mod word {
-            pub use ::server::serve::four_letter::command::FourLetterCommand as Word;
-            pub use ::server::serve::four_letter::command::*;
+            pub use ::server::frontend::four_letter::command::FourLetterCommand as Word;
+            pub use ::server::frontend::four_letter::command::*;
         }
     }
 }

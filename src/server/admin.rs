@@ -49,11 +49,11 @@ use tree::code::Code;
 
 use crate::backup_source::BackupChannels;
 use crate::executor::shared::Shared;
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::inspect::browse::{NodeQuery, NodeView};
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status_report::StatusReport;
-use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::task::request_channel::RequestChannel;
 use balance::Balancing;
 use balance::messages::Rate;
@@ -92,11 +92,11 @@ pub struct AdminState {
     /// The effective settings and the origin of each.
     pub settings: Vec<EffectiveSetting>,
     /// Channel for status queries.
-    pub desk: RequestChannel<FourLetterCommand, StatusReport>,
+    pub status_queries: RequestChannel<FourLetterCommand, StatusReport>,
     /// Channel for reading znodes for the web page.
-    pub views: RequestChannel<NodeQuery, Result<NodeView, Code>>,
+    pub node_queries: RequestChannel<NodeQuery, Result<NodeView, Code>>,
     /// Channels for requesting snapshots and log entries.
-    pub copies: BackupChannels,
+    pub backups: BackupChannels,
     /// Settings reloaded since startup.
     pub reloads: Reloads,
     /// State shared with all executors.
@@ -178,11 +178,11 @@ pub fn own_address(local: &LocalSettings) -> Address {
 }
 
 /// Listens on the configured ports. If a port cannot be bound, the server continues without it.
-pub fn start(office: AdminState) {
-    let operators = &office.config.local.operators;
-    let wished = [(HttpPort::Admin, operators.admin), (HttpPort::Metrics, operators.metrics)];
+pub fn start(admin: AdminState) {
+    let operators = &admin.config.local.operators;
+    let configured = [(HttpPort::Admin, operators.admin), (HttpPort::Metrics, operators.metrics)];
     let mut listeners = Vec::new();
-    for (port, address) in wished.into_iter().filter_map(|(port, address)| Some((port, address?))) {
+    for (port, address) in configured.into_iter().filter_map(|(port, address)| Some((port, address?))) {
         match listen(address) {
             Ok(listener) => listeners.push((port, listener)),
             Err(error) => tracing::warn!(
@@ -191,10 +191,10 @@ pub fn start(office: AdminState) {
             ),
         }
     }
-    if listeners.is_empty() && rebalance_rate(&office.config).is_none() {
+    if listeners.is_empty() && rebalance_rate(&admin.config).is_none() {
         return;
     }
-    let started = thread::Builder::new().name("http".to_owned()).spawn(|| run(Arc::new(office), listeners));
+    let started = thread::Builder::new().name("http".to_owned()).spawn(|| run(Arc::new(admin), listeners));
     if let Err(error) = started {
         tracing::warn!("cannot start the HTTP thread: {error}");
     }
@@ -218,7 +218,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-fn run(office: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
+fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
     // If this fails, the thread keeps its normal priority, which is harmless.
     let _ = rustix::process::nice(NICENESS);
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -228,16 +228,16 @@ fn run(office: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
     runtime.block_on(async {
         let mut tasks = Vec::new();
         if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
-            tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&office))));
-            tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&office))));
-            tasks.push(tokio::spawn(balance::drain::run(Arc::clone(&office))));
+            tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&admin))));
+            tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&admin))));
+            tasks.push(tokio::spawn(balance::drain::run(Arc::clone(&admin))));
         }
-        if let Some(rate) = rebalance_rate(&office.config) {
-            tasks.push(tokio::spawn(balance::rebalance::run(Arc::clone(&office), rate)));
+        if let Some(rate) = rebalance_rate(&admin.config) {
+            tasks.push(tokio::spawn(balance::rebalance::run(Arc::clone(&admin), rate)));
         }
         for (port, listener) in listeners {
             match tokio::net::TcpListener::from_std(listener) {
-                Ok(listener) => tasks.push(tokio::spawn(accept(Arc::clone(&office), port, listener))),
+                Ok(listener) => tasks.push(tokio::spawn(accept(Arc::clone(&admin), port, listener))),
                 Err(error) => tracing::warn!("cannot serve HTTP requests: {error}"),
             }
         }
@@ -248,23 +248,23 @@ fn run(office: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
     });
 }
 
-async fn accept(office: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
+async fn accept(admin: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let idle = Duration::from_millis(office.config.local.operators.idle_timeout_ms.into());
+    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
     loop {
         let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
         let Ok((stream, peer)) = listener.accept().await else {
             sleep(ACCEPT_RETRY_PAUSE).await;
             continue;
         };
-        let office = Arc::clone(&office);
+        let admin = Arc::clone(&admin);
         tokio::spawn(async move {
             // A failed handshake is the client's problem, and not worth a log line.
-            if let Ok((stream, certificate)) = handshake(&office, port, stream).await {
+            if let Ok((stream, certificate)) = handshake(&admin, port, stream).await {
                 let peer = Peer { address: peer.ip(), is_tls: matches!(stream, Stream::Tls(_)), certificate };
                 match stream {
-                    Stream::Plain(stream) => serve(&office, (port, peer), stream, idle).await,
-                    Stream::Tls(stream) => serve(&office, (port, peer), stream, idle).await,
+                    Stream::Plain(stream) => serve(&admin, (port, peer), stream, idle).await,
+                    Stream::Tls(stream) => serve(&admin, (port, peer), stream, idle).await,
                 }
             }
             drop(place);
@@ -273,11 +273,11 @@ async fn accept(office: Arc<AdminState>, port: HttpPort, listener: tokio::net::T
 }
 
 async fn handshake(
-    office: &AdminState,
+    admin: &AdminState,
     port: HttpPort,
     stream: tokio::net::TcpStream,
 ) -> io::Result<(Stream, Certificate)> {
-    let Some(secure) = office.secure.as_ref().filter(|_| port == HttpPort::Admin) else {
+    let Some(secure) = admin.secure.as_ref().filter(|_| port == HttpPort::Admin) else {
         return Ok((Stream::Plain(stream), Certificate::None));
     };
     let stream = secure.accept(stream).await?;
@@ -286,22 +286,22 @@ async fn handshake(
 }
 
 async fn serve(
-    office: &AdminState,
+    admin: &AdminState,
     (port, peer): (HttpPort, Peer),
     stream: impl AsyncRead + AsyncWrite + Unpin,
     idle: Duration,
 ) {
     let requests = &Connection::new(port, peer);
     let service = service_fn(|request| async move {
-        Ok::<_, Infallible>(requests.answer(office, request).await.into_response(office.secure.is_some()))
+        Ok::<_, Infallible>(requests.answer(admin, request).await.into_response(admin.secure.is_some()))
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(idle);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
     // Close connections that stop reading, to free their slot. Client errors are not logged.
-    let life_max =
+    let lifetime_max =
         if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { METRICS_CONNECTION_LIFETIME_MAX };
-    if timeout(life_max, connection.as_mut()).await.is_err() {
+    if timeout(lifetime_max, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();
         let _ = timeout(QUERY_TIMEOUT, connection).await;
     }
@@ -314,6 +314,6 @@ fn not_responding() -> AdminResponse {
     )
 }
 
-async fn query_status(office: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
-    timeout(QUERY_TIMEOUT, office.desk.request(word)).await.ok().flatten()
+async fn query_status(admin: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
+    timeout(QUERY_TIMEOUT, admin.status_queries.request(word)).await.ok().flatten()
 }

@@ -16,6 +16,17 @@ use storage::{Disk, SyncError};
 
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
+use crate::frontend::Frontend;
+use crate::frontend::auth::AuthOutcome;
+use crate::frontend::auth::kerberos::{KerberosVerifier, VerifyRequest};
+use crate::frontend::auth::login::SaslState;
+use crate::frontend::connection::incoming::PortTlsMode;
+use crate::frontend::connection::tls::{ClientTlsAcceptor, TlsRejection};
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::inspect::top::{SketchEntry, TopSketch};
+use crate::frontend::limits::backpressure::{PauseCause, ReadPass};
+use crate::frontend::read::chunked_reply::ChunkedReply;
 use crate::link::links::Links;
 use crate::log::recovery::data_paths::DataPaths;
 use crate::log::server_log::{ServerLog, Synced};
@@ -24,17 +35,6 @@ use crate::mailbox::messages::ConnId;
 use crate::metrics::{Counter, LatencyHistogram, Metrics, Summary, SummaryStats, ValueHistogram};
 use crate::replica::Replica;
 use crate::replica::member::Member;
-use crate::serve::Frontend;
-use crate::serve::auth::AuthOutcome;
-use crate::serve::auth::kerberos::{KerberosVerifier, VerifyRequest};
-use crate::serve::auth::login::SaslState;
-use crate::serve::connection::incoming::PortTlsMode;
-use crate::serve::connection::tls::{ClientTlsAcceptor, TlsRejection};
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status_report::StatusReport;
-use crate::serve::inspect::top::{SketchEntry, TopSketch};
-use crate::serve::limits::backpressure::{PauseCause, ReadPass};
-use crate::serve::read::chunked_reply::ChunkedReply;
 use crate::start::dump::{DumpEntry, ThreadDump};
 use crate::task::clock::Now;
 use crate::task::mutex::MutexGuard;
@@ -166,10 +166,10 @@ impl ClientTlsAcceptor {
         &self,
         link: &Connection,
         inbox: &mut ReceiveBuffer,
-        greeting: PortTlsMode,
+        tls_mode: PortTlsMode,
         shared: &Shared,
     ) -> Result<(), TlsRejection> {
-        self.accept(link, inbox, greeting, shared).await
+        self.accept(link, inbox, tls_mode, shared).await
     }
 }
 
@@ -182,8 +182,8 @@ impl KerberosVerifier {
 
 #[doc(hidden)]
 impl<Q, A> RequestChannel<Q, A> {
-    pub async fn ask(&self, asked: Q) -> Option<A> {
-        self.request(asked).await
+    pub async fn ask(&self, reply_to: Q) -> Option<A> {
+        self.request(reply_to).await
     }
 }
 

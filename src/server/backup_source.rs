@@ -43,21 +43,21 @@ pub struct BackupChannels {
 
 /// Serves requests for ranges of the log, one at a time.
 pub async fn serve_log_ranges<D: Disk>(
-    keeper: Rc<MemberStore<D>>,
-    desk: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
+    store: Rc<MemberStore<D>>,
+    channel: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
 ) where
     D::Map: Send,
 {
     loop {
-        let question = desk.next().await;
-        let LogRange { after, upto } = question.asked;
+        let request = channel.next().await;
+        let LogRange { after, upto } = request.body;
         // A member may apply a committed transaction before its own disk has it. Wait for the disk, because an empty
         // reply must mean that nothing is left.
         let is_behind = |log: &storage::Log<D>| log.durable_seq() < upto.to_u64().min(log.last_seq());
-        while is_behind(&keeper.log().log()) && !question.answer.is_canceled() {
+        while is_behind(&store.log().log()) && !request.reply.is_canceled() {
             sleep(POLL_INTERVAL).await;
         }
         // The caller may have timed out.
-        drop(question.answer.send(keeper.read(BACKUP_LINK, after, upto).await));
+        drop(request.reply.send(store.read(BACKUP_LINK, after, upto).await));
     }
 }

@@ -30,6 +30,10 @@ use tuning::{Plan, Role};
 
 use crate::backup_source::{BackupChannels, retention, serve_log_ranges};
 use crate::error::RunError;
+use crate::frontend::four_letter::TRACE_MASK_DEFAULT;
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::inspect::browse::{NodeQuery, NodeView};
 use crate::host::Host;
 use crate::link::LinkSettings;
 use crate::link::configure::link_settings;
@@ -46,10 +50,6 @@ use crate::mailbox::messages::FromLog;
 use crate::process::reload::Reloads;
 use crate::process::signals::Stop;
 use crate::security::certificates::Certificates;
-use crate::serve::four_letter::TRACE_MASK_DEFAULT;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status_report::StatusReport;
-use crate::serve::inspect::browse::{NodeQuery, NodeView};
 use crate::start::dump::DumpEntry;
 use crate::task::notify::Notify;
 use crate::task::request_channel::RequestChannel;
@@ -73,17 +73,17 @@ pub struct ExecutorContext {
     /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
     /// Lets other threads request status reports from a frontend.
-    pub desk: RequestChannel<FourLetterCommand, StatusReport>,
+    pub status_queries: RequestChannel<FourLetterCommand, StatusReport>,
     /// Lets other threads read znodes.
-    pub views: RequestChannel<NodeQuery, Result<NodeView, Code>>,
+    pub node_queries: RequestChannel<NodeQuery, Result<NodeView, Code>>,
     /// Lets other threads request snapshots and log for backups.
-    pub copies: BackupChannels,
+    pub backups: BackupChannels,
     /// Delivers reloaded settings.
     pub reloads: Reloads,
     /// The TLS configuration of the client port.
     pub certificates: Option<Certificates>,
     /// The number of frontends.
-    pub serve_cores: usize,
+    pub frontend_count: usize,
     /// The settings of the link role. `None` on a standalone server.
     pub link: Option<LinkSettings>,
     /// Whether the server is a member of an ensemble. The replica then always reaches the log through its mailbox.
@@ -96,7 +96,7 @@ impl ExecutorContext {
     /// # Errors
     /// The certificates for the other members cannot be read.
     pub fn new(config: Config, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
-        let serve_cores = plan.holders(Role::Serve).count();
+        let frontend_count = plan.holders(Role::Serve).count();
         Ok(ExecutorContext {
             link: config.membership.as_ref().map(link_settings).transpose()?,
             has_peers: config.membership.is_some(),
@@ -104,13 +104,13 @@ impl ExecutorContext {
             layout: plan.to_string(),
             greeting: None,
             stop,
-            shared: Arc::new(Shared::new(serve_cores, TRACE_MASK_DEFAULT)),
-            desk: RequestChannel::default(),
-            views: RequestChannel::default(),
-            copies: BackupChannels::default(),
+            shared: Arc::new(Shared::new(frontend_count, TRACE_MASK_DEFAULT)),
+            status_queries: RequestChannel::default(),
+            node_queries: RequestChannel::default(),
+            backups: BackupChannels::default(),
             reloads: Reloads::default(),
             certificates: None,
-            serve_cores,
+            frontend_count,
         })
     }
 }
@@ -119,13 +119,13 @@ impl ExecutorContext {
 ///
 /// # Errors
 /// A role failed to start, or the server had to stop.
-pub async fn run_executor<H: Host>(common: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
+pub async fn run_executor<H: Host>(context: ExecutorContext, wiring: Wiring, dump: DumpEntry) -> Result<(), RunError> {
     work::set_slice_halvings(H::limits().slice_halvings);
-    let relief = Rc::new(Notify::default());
-    let Wired { serve, replica, log, link, heartbeat, loaded } = wiring.connect(&relief).await;
-    let paths = DataPaths::new(&common.config);
-    let mut life = ExecutorState::<H> {
-        common,
+    let mailbox_room = Rc::new(Notify::default());
+    let Wired { frontend, replica, log, link, heartbeat, loaded } = wiring.connect(&mailbox_room).await;
+    let paths = DataPaths::new(&context.config);
+    let mut executor = ExecutorState::<H> {
+        context,
         paths,
         log: None,
         roles: None,
@@ -134,22 +134,22 @@ pub async fn run_executor<H: Host>(common: ExecutorContext, wiring: Wiring, dump
         requests: Rc::default(),
     };
     if let Some(ends) = log {
-        life.start_log(ends, loaded.is_none()).await?;
+        executor.start_log(ends, loaded.is_none()).await?;
     }
-    life.links = link.zip(heartbeat).map(|(ends, heartbeat)| life.start_link(ends, heartbeat));
+    executor.links = link.zip(heartbeat).map(|(ends, heartbeat)| executor.start_link(ends, heartbeat));
     if let Some(loaded) = loaded {
         // The sender is dropped if recovery failed. The log's executor reports that error.
         let Ok(loaded) = loaded.await else { return Ok(()) };
-        life.start_roles(loaded, serve, replica, relief).await?;
+        executor.start_roles(loaded, frontend, replica, mailbox_room).await?;
     }
-    life.serve_thread_dumps(dump);
-    let reason = life.common.stop.wait().await;
-    life.end(reason).await
+    executor.serve_thread_dumps(dump);
+    let reason = executor.context.stop.wait().await;
+    executor.end(reason).await
 }
 
 /// The roles running on this executor.
 struct ExecutorState<H: Host> {
-    common: ExecutorContext,
+    context: ExecutorContext,
     paths: DataPaths,
     log: Option<LogRole<H::Disk>>,
     roles: Option<Rc<Roles>>,
@@ -170,58 +170,58 @@ struct LogRole<D: Disk> {
 impl<H: Host> ExecutorState<H> {
     /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
-        let (config, disk) = (&self.common.config, H::disk());
+        let (config, disk) = (&self.context.config, H::disk());
         let strategy = recovery::strategy(config.local.storage.strategy);
-        let Recovery { mut tree, epochs, keeper, cost } =
+        let Recovery { mut tree, epochs, store, cost } =
             recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
-        let epochs = founder::take_marker(&disk, config, &keeper, epochs).await?;
+        let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
         let mut committed = None;
         if config.membership.is_some() && config.ensemble.reconfig_enabled {
-            committed = keeper.committed_members().await?;
+            committed = store.committed_members().await?;
         } else {
-            keeper.remove_members().await?;
+            store.remove_members().await?;
         }
-        if keeper.is_damaged() {
-            self.common.shared.set_damaged(true);
+        if store.is_damaged() {
+            self.context.shared.set_damaged(true);
             // An edit is recorded at a later start, when it is known which lists the data has.
             committed = member_list::unless_replaced(&disk, config, committed);
         } else {
             tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), sessions = tree.sessions().len(), took = ?cost.took, "data loaded");
             let superseded = member_list::apply_edits(&disk, config, &self.paths, &mut tree, &mut committed).await?;
-            self.common.shared.superseded_config.store(superseded, Ordering::Relaxed);
+            self.context.shared.superseded_config.store(superseded, Ordering::Relaxed);
         }
-        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, keeper.paths().generation, keeper.is_damaged()));
-        let record_len_max = keeper.log().log().options().record_len_max;
-        let (tree, snapshot_dir) = (Arc::new(tree), keeper.paths().snapshots());
+        monitor::notify(|monitor| monitor.on_loaded(&tree, epochs, store.paths().generation, store.is_damaged()));
+        let record_len_max = store.log().log().options().record_len_max;
+        let (tree, snapshot_dir) = (Arc::new(tree), store.paths().snapshots());
         for delivery in ends.deliveries {
             let (tree, snapshot_dir, committed_members) = (Arc::clone(&tree), snapshot_dir.clone(), committed.clone());
             // The receiving executor may have stopped already.
             drop(delivery.send(RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost }));
         }
         drop(tree);
-        let (log, ended) = (Rc::clone(keeper.log()), Rc::new(Notify::default()));
-        let pipeline = self.pipeline(keeper, ends.to_replica, is_alone);
+        let (log, ended) = (Rc::clone(store.log()), Rc::new(Notify::default()));
+        let pipeline = self.pipeline(store, ends.to_replica, is_alone);
         pipeline.spawn();
-        runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.keeper), self.common.copies.log.clone())).detach();
-        let (positions, held_mib) = (self.common.copies.positions.clone(), config.local.storage.backup_log_max_mib);
+        runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.store), self.context.backups.log.clone())).detach();
+        let (positions, held_mib) = (self.context.backups.positions.clone(), config.local.storage.backup_log_max_mib);
         runtime::spawn(retention::hold_log(disk.clone(), Rc::clone(&log), positions, u64::from(held_mib) << 20))
             .detach();
-        Scrubber::start(disk, config.local.storage.scrub, Rc::clone(&pipeline.keeper), Arc::clone(&self.common.shared));
-        let store = Rc::clone(&pipeline.keeper);
+        Scrubber::start(disk, config.local.storage.scrub, Rc::clone(&pipeline.store), Arc::clone(&self.context.shared));
+        let store = Rc::clone(&pipeline.store);
         runtime::spawn(pipeline.take_entries(ends.from_replica, Rc::clone(&ended))).detach();
         self.log = Some(LogRole { log, store, ended });
         Ok(())
     }
 
-    fn pipeline(&self, keeper: MemberStore<H::Disk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks<H::Disk> {
+    fn pipeline(&self, store: MemberStore<H::Disk>, reports: Outlet<FromLog>, is_alone: bool) -> LogTasks<H::Disk> {
         LogTasks {
-            log: Rc::clone(keeper.log()),
-            keeper: Rc::new(keeper),
+            log: Rc::clone(store.log()),
+            store: Rc::new(store),
             reported: Rc::default(),
             reports: Rc::new(reports),
-            shared: Arc::clone(&self.common.shared),
-            stop: self.common.stop.clone(),
-            sync_warning: Duration::from_millis(self.common.config.local.storage.sync_warning_ms.into()),
+            shared: Arc::clone(&self.context.shared),
+            stop: self.context.stop.clone(),
+            sync_warning: Duration::from_millis(self.context.config.local.storage.sync_warning_ms.into()),
             wait: Rc::new(RefCell::new(self.wait_rule(is_alone))),
             requests: Rc::clone(&self.requests),
         }
@@ -229,12 +229,12 @@ impl<H: Host> ExecutorState<H> {
 
     /// Chooses how to wait for an fsync. By default, an executor that runs only the log blocks its thread.
     fn wait_rule(&self, is_alone: bool) -> WaitRule {
-        match self.common.config.local.storage.strategy {
+        match self.context.config.local.storage.strategy {
             LogStrategy::Blocking => WaitRule::Always(Wait::Blocking),
             LogStrategy::Auto | LogStrategy::Direct | LogStrategy::DirectDsync if is_alone => {
                 WaitRule::Always(Wait::Blocking)
             }
-            LogStrategy::Auto if !self.common.has_peers => WaitRule::ByMoment(RecentLoad::default()),
+            LogStrategy::Auto if !self.context.has_peers => WaitRule::ByMoment(RecentLoad::default()),
             _ => WaitRule::Always(Wait::Async),
         }
     }
@@ -244,7 +244,7 @@ impl<H: Host> ExecutorState<H> {
     /// # Panics
     /// If there are no link settings. A plan has a link role only for an ensemble member.
     fn start_link(&self, ends: LinkEnds, heartbeat: HeartbeatEnds) -> Rc<Links> {
-        let settings = self.common.link.clone().expect("an executor with the link role has link settings");
-        Links::new(settings, ends, self.common.stop.clone()).start_quorum_port(heartbeat)
+        let settings = self.context.link.clone().expect("an executor with the link role has link settings");
+        Links::new(settings, ends, self.context.stop.clone()).start_quorum_port(heartbeat)
     }
 }

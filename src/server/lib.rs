@@ -4,12 +4,12 @@
 //!
 //! | role | job |
 //! |---|---|
-//! | [`serve`] | client connections, reads, watches and replies |
+//! | [`frontend`] | client connections, reads, watches and replies |
 //! | [`replica`] | the order of writes, sessions, snapshots and membership in an ensemble |
 //! | [`log`] | appending and syncing the transaction log, and recovery at startup |
 //! | [`link`] | connections to other members |
 //!
-//! To follow a write, start at the header of [`serve`], and continue at that of [`replica`].
+//! To follow a write, start at the header of [`frontend`], and continue at that of [`replica`].
 //!
 //! [`start`] creates the threads, and [`executor`] runs the roles on them. [`admin`] serves HTTP on a separate thread, and
 //! gets data for backups through [`backup_source`]. [`security`], [`process`], [`metrics`] and [`task`] support all roles.
@@ -20,6 +20,7 @@ mod aliases;
 pub mod backup_source;
 pub mod error;
 pub mod executor;
+pub mod frontend;
 pub mod host;
 pub mod link;
 pub mod log;
@@ -31,6 +32,5 @@ pub mod process;
 pub mod recover;
 pub mod replica;
 pub mod security;
-pub mod serve;
 pub mod start;
 pub mod task;

@@ -56,7 +56,7 @@ pub struct LogTasks<D: Disk = OsDisk> {
     /// The log.
     pub log: Rc<ServerLog<D>>,
     /// Executes the disk operations that only ensemble members need, on the log and the epochs.
-    pub keeper: Rc<MemberStore<D>>,
+    pub store: Rc<MemberStore<D>>,
     /// The sync progress that has already been reported to the replica.
     pub reported: Rc<Cell<Synced>>,
     /// The mailbox for reports to the replica.
@@ -77,7 +77,7 @@ impl<D: Disk> Clone for LogTasks<D> {
     fn clone(&self) -> LogTasks<D> {
         LogTasks {
             log: Rc::clone(&self.log),
-            keeper: Rc::clone(&self.keeper),
+            store: Rc::clone(&self.store),
             reported: Rc::clone(&self.reported),
             reports: Rc::clone(&self.reports),
             shared: Arc::clone(&self.shared),
@@ -176,7 +176,7 @@ where
                 return self.stop_on_error(&error);
             }
             let records = is_idle || round.is_multiple_of(BUSY_ROUNDS_PER_RECORD);
-            if records && let Err(error) = self.keeper.record_durable_end().await {
+            if records && let Err(error) = self.store.record_durable_end().await {
                 return self.stop_on_error(&error);
             }
         }

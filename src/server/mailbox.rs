@@ -63,7 +63,7 @@ pub struct Near<T> {
     /// Whether a task receives the messages. Only then can the queue build up.
     has_task: Cell<bool>,
     /// Notified when that task has emptied a full queue.
-    relief: Rc<Notify>,
+    mailbox_room: Rc<Notify>,
 }
 
 struct Far<T: Send + 'static> {
@@ -75,18 +75,18 @@ struct Far<T: Send + 'static> {
     is_stuck: Cell<bool>,
     stuck: Notify,
     /// Notified when the channel has room again.
-    relief: Rc<Notify>,
+    mailbox_room: Rc<Notify>,
 }
 
-/// Creates a mailbox between two roles on one executor. `relief` is notified whenever it has room again after being
+/// Creates a mailbox between two roles on one executor. `mailbox_room` is notified whenever it has room again after being
 /// full.
-pub fn near<T: Send + 'static>(relief: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
+pub fn near<T: Send + 'static>(mailbox_room: Rc<Notify>) -> (Outlet<T>, Inlet<T>) {
     let near = Rc::new(Near {
         queue: RefCell::default(),
         waiting_bytes: Cell::new(0),
         posted: Notify::default(),
         has_task: Cell::new(false),
-        relief,
+        mailbox_room,
     });
     (Outlet(Sending::Near(Rc::clone(&near))), Inlet::Near(near))
 }
@@ -110,12 +110,12 @@ impl<T: Send + 'static> MailboxEnds<T> {
 }
 
 impl<T: Send + Weigh + 'static> MailboxEnds<T> {
-    /// Connects the ends. Must be called on the executor that will use them. `relief` is notified whenever the mailbox
+    /// Connects the ends. Must be called on the executor that will use them. `mailbox_room` is notified whenever the mailbox
     /// has room again after being full.
-    pub async fn connect(self, relief: &Rc<Notify>) -> (Option<Outlet<T>>, Option<Inlet<T>>) {
+    pub async fn connect(self, mailbox_room: &Rc<Notify>) -> (Option<Outlet<T>>, Option<Inlet<T>>) {
         match self {
             MailboxEnds::Both => {
-                let (outlet, inlet) = near(Rc::clone(relief));
+                let (outlet, inlet) = near(Rc::clone(mailbox_room));
                 (Some(outlet), Some(inlet))
             }
             MailboxEnds::Outlet(sender) => {
@@ -125,7 +125,7 @@ impl<T: Send + Weigh + 'static> MailboxEnds<T> {
                     waiting_bytes: Cell::new(0),
                     is_stuck: Cell::new(false),
                     stuck: Notify::default(),
-                    relief: Rc::clone(relief),
+                    mailbox_room: Rc::clone(mailbox_room),
                 });
                 runtime::spawn(Rc::clone(&far).deliver()).detach();
                 (Some(Outlet(Sending::Far(far))), None)
@@ -234,7 +234,7 @@ impl<T: Send + Weigh + 'static> Far<T> {
                 }
             }
             self.is_stuck.set(false);
-            self.relief.notify();
+            self.mailbox_room.notify();
         }
     }
 }
@@ -285,7 +285,7 @@ impl<T: Send + 'static> Inlet<T> {
                 let queue = mem::take(&mut *near.queue.borrow_mut());
                 near.waiting_bytes.set(0);
                 if was_full {
-                    near.relief.notify();
+                    near.mailbox_room.notify();
                 }
                 if !queue.is_empty() {
                     return Some(queue.into());

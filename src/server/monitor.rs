@@ -9,7 +9,7 @@ use tree::tree::Tree;
 use tree::txn::Txn;
 use zab::outbox::Epochs;
 
-use crate::mailbox::messages::{ToLog, ToReplica, ToServe};
+use crate::mailbox::messages::{ToFrontend, ToLog, ToReplica};
 
 /// Observes one server. Its methods may be called while a role is borrowed.
 pub trait Monitor {
@@ -17,8 +17,8 @@ pub trait Monitor {
     fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool);
     /// The replica receives a message from a frontend.
     fn on_request(&self, message: &ToReplica);
-    /// The frontend with index `core` receives a message from the replica.
-    fn on_reply(&self, core: u16, message: &ToServe);
+    /// The frontend with index `frontend` receives a message from the replica.
+    fn on_reply(&self, frontend: u16, message: &ToFrontend);
     /// A frontend has applied a transaction to its tree.
     fn on_applied(&self, txn: &Txn, tree: &Tree);
     /// A standalone replica appends a transaction to its log.
@@ -28,7 +28,7 @@ pub trait Monitor {
     /// The replica announces a transaction to the frontends.
     fn on_announced(&self, txn: &Txn);
     /// The replica tells all frontends whether to serve clients.
-    fn on_broadcast(&self, message: &ToServe);
+    fn on_broadcast(&self, message: &ToFrontend);
     /// The replica replaces its tree with `tree`.
     fn on_tree_replaced(&self, tree: &Tree);
 }

@@ -1,7 +1,7 @@
 //! Recovery from a lost majority: makes one stopped survivor the origin of a new ensemble with the same members.
 //!
 //! 1. Lock and load the survivor's data (`log::recovery::survivor`).
-//! 2. Ask the other voters what they have (`survey`), and refuse if that shows a better way (`report`).
+//! 2. Ask the other voters what they have (`poll`), and refuse if that shows a better way (`report`).
 //! 3. Let the operator confirm the loss. After a prompt, repeat step 2, because members may have started meanwhile.
 //! 4. Save a recovery seed and unused epochs (`zab::restored`). Empty members then elect the survivor.
 //!
@@ -10,8 +10,8 @@
 //!
 //! An unreachable member is assumed to be lost. One that may be running is lost only if the operator states that.
 
+mod poll;
 mod report;
-mod survey;
 
 use config::{Config, Membership};
 use ids::{Epoch, Sid, Zxid};
@@ -107,7 +107,7 @@ async fn check_others(
 ) -> Result<Vec<(Sid, Report)>, RunError> {
     let (lists, epochs) = (&survivor.electorate, survivor.epochs());
     let (holds, position) = (epochs.holds(survivor.last), Position::new(epochs.current, survivor.last));
-    let answers = survey::ask(membership, lists).await?;
+    let answers = poll::ask(membership, lists).await?;
     let others: Vec<_> = answers.into_iter().map(|(sid, answer)| (sid, Report::new(answer, holds, position))).collect();
     match report::objection(membership.my_id, lists, &others).or_else(|| report::doubt(&others, assumed_lost)) {
         Some(objection) => Err(refused(&objection)),

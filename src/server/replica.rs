@@ -47,13 +47,13 @@ use tree::tree::Tree;
 use zab::message::LinkId;
 
 use crate::executor::shared::{LogRoom, Shared};
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status::{ReplicaStatus, RoleStatus, StatusQueryId};
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToReplica, ToServe};
+use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica};
 use crate::metrics::Metrics;
 use crate::monitor;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status::{ReplicaStatus, RoleStatus, StatusQueryId};
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 use crate::task::work::{self, Slice};
@@ -71,7 +71,7 @@ pub struct ReplicaParts {
     /// The connection to the log.
     pub log: Rc<LogPort>,
     /// The mailboxes to the frontends, by core index.
-    pub serve: Vec<Outlet<ToServe>>,
+    pub frontends: Vec<Outlet<ToFrontend>>,
     /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
     /// The settings used to check writes.
@@ -134,12 +134,12 @@ pub struct Replica {
     /// Requests that wait for room in the log or for a new leader, in order. Bounded, because clients are not read
     /// meanwhile.
     held: VecDeque<ToReplica>,
-    serve: Vec<Outlet<ToServe>>,
+    frontends: Vec<Outlet<ToFrontend>>,
     shared: Arc<Shared>,
     /// Transactions that are prepared but not yet announced, in zxid order.
     outstanding: VecDeque<Committed>,
     /// The transactions announced in this turn that have not been posted yet. They are posted as one message.
-    /// It is empty outside `announce`. Code that `announce` calls must use `post_to_core`, or it would overtake them.
+    /// It is empty outside `announce`. Code that `announce` calls must use `post_to_frontend`, or it would overtake them.
     gathered: RefCell<Vec<Committed>>,
     prepared: Zxid,
     durable: Zxid,
@@ -189,7 +189,7 @@ impl Replica {
             tree,
             applies,
             log,
-            serve,
+            frontends,
             shared,
             settings,
             force_sync,
@@ -225,7 +225,7 @@ impl Replica {
             attaching: Vec::new(),
             log,
             held: VecDeque::new(),
-            serve,
+            frontends,
             shared,
             outstanding: VecDeque::new(),
             gathered: RefCell::default(),
@@ -269,8 +269,10 @@ impl Replica {
         match message {
             ToReplica::Touch(session) if self.leads() || self.is_local(session) => self.touch(session, now),
             ToReplica::Touch(session) => self.note_touch(session),
-            ToReplica::Ask(survey, word) => self.start_survey(survey, word, now),
-            ToReplica::Facts(survey, facts) => self.post_to_core(survey.core, ToServe::Facts(survey, facts)),
+            ToReplica::QueryStatus(query, word) => self.start_status_query(query, word, now),
+            ToReplica::Status(query, status) => {
+                self.post_to_frontend(query.frontend, ToFrontend::Status(query, status))
+            }
             ToReplica::Control(call) => self.on_control(call, now),
             ToReplica::Described(envelope) => self.route_control(*envelope, now),
             message if self.is_suspended() => self.hold_while_suspended(message),
@@ -299,31 +301,31 @@ impl Replica {
     fn handle_in_order(&mut self, message: ToReplica, now: Now) {
         let Some(message) = self.handle_as_local(message, now) else { return };
         match message {
-            ToReplica::Attach { origin, session, seen, is_password_right: true, .. } if self.is_lost(seen) => {
+            ToReplica::Resume { origin, session, seen, is_password_right: true, .. } if self.is_lost(seen) => {
                 self.expire_after_loss(origin, session, seen, now);
             }
             // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
-            ToReplica::Attach { origin, session, moved_after: Some(seen), .. } if self.is_lost(seen) => {
-                self.post_to_core(origin.core, ToServe::Unknown { conn: origin.conn, session });
+            ToReplica::Resume { origin, session, moved_after: Some(seen), .. } if self.is_lost(seen) => {
+                self.post_to_frontend(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
             }
             message if !self.leads() => self.forward(message),
             ToReplica::Write(write) => self.write(&write, now),
-            ToReplica::Open { asked, timeout_ms, seen } => self.open(asked, timeout_ms, seen, now),
-            ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right, moved_after } => {
+            ToReplica::Open { reply_to, timeout_ms, seen } => self.open(reply_to, timeout_ms, seen, now),
+            ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right, moved_after } => {
                 self.attach(origin, Resumption { session, timeout_ms, moved_after }, is_password_right, seen, now);
             }
-            ToReplica::Close { asked, session, cxid } => self.close_session(asked, session, cxid, now),
-            ToReplica::Sync { asked, .. } if self.member.is_some() => self.sync_here(asked, now),
-            ToReplica::Sync { asked: ReplyTo { origin, ticket }, .. } => {
-                self.post_to_core(origin.core, ToServe::Synced { conn: origin.conn, ticket });
+            ToReplica::Close { reply_to, session, cxid } => self.close_session(reply_to, session, cxid, now),
+            ToReplica::Sync { reply_to, .. } if self.member.is_some() => self.sync_here(reply_to, now),
+            ToReplica::Sync { reply_to: ReplyTo { origin, request_id }, .. } => {
+                self.post_to_frontend(origin.frontend, ToFrontend::Synced { conn: origin.conn, request_id });
             }
             // The leader keeps the session's last owner, so that it can reject stale requests that a learner forwards
             // late.
-            ToReplica::Detach { .. } if self.member.is_some() => {}
-            ToReplica::Detach { origin, session } => self.detach(origin, session),
+            ToReplica::Release { .. } if self.member.is_some() => {}
+            ToReplica::Release { origin, session } => self.detach(origin, session),
             ToReplica::Touch(_)
-            | ToReplica::Ask(..)
-            | ToReplica::Facts(..)
+            | ToReplica::QueryStatus(..)
+            | ToReplica::Status(..)
             | ToReplica::Control(_)
             | ToReplica::Described(_) => {
                 unreachable!("these messages are handled in `handle`")
@@ -349,17 +351,17 @@ impl Replica {
 
     /// Collects the data for a four-letter command from the replica and all frontends. The results go to the frontend
     /// that received the command.
-    fn start_survey(&mut self, survey: StatusQueryId, word: FourLetterCommand, now: Now) {
+    fn start_status_query(&mut self, query: StatusQueryId, word: FourLetterCommand, now: Now) {
         let by_expiry = |sessions: &SessionTracker| {
             let buckets = sessions.buckets().filter(|_| word == FourLetterCommand::Dump);
             buckets.map(|(due, ids)| (due, ids.collect())).collect()
         };
-        let ensemble = self.ensemble_facts(now.monotonic);
+        let ensemble = self.ensemble_status(now.monotonic);
         if let Some(ensemble) = ensemble.as_ref().filter(|_| word == FourLetterCommand::Mntr) {
             // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
             self.note_lag(&ensemble.members);
         }
-        let facts = ReplicaStatus {
+        let status = ReplicaStatus {
             metrics: word.needs_metrics().then(|| self.metrics.clone()),
             local_sessions: self.local_sessions().map_or(0, SessionTracker::len),
             outstanding: self.outstanding.len(),
@@ -371,26 +373,29 @@ impl Replica {
         if word == FourLetterCommand::Srst {
             self.metrics.reset();
         }
-        for core in &self.serve {
-            core.post(ToServe::Ask(survey, word));
+        for frontend in &self.frontends {
+            frontend.post(ToFrontend::QueryStatus(query, word));
         }
-        self.post_to_core(survey.core, ToServe::Facts(survey, Box::new(RoleStatus::Replica(facts))));
+        self.post_to_frontend(query.frontend, ToFrontend::Status(query, Box::new(RoleStatus::Replica(status))));
     }
 
     /// Posts a message to one frontend, after all transactions announced so far.
-    fn post_to_core(&self, core: u16, message: ToServe) {
+    fn post_to_frontend(&self, frontend: u16, message: ToFrontend) {
         self.post_gathered();
-        self.serve[usize::from(core)].post(message);
+        self.frontends[usize::from(frontend)].post(message);
     }
 
-    fn refuse(&self, asked: ReplyTo, code: Code) {
-        self.post_to_core(asked.origin.core, ToServe::Refused { conn: asked.origin.conn, ticket: asked.ticket, code });
+    fn refuse(&self, reply_to: ReplyTo, code: Code) {
+        self.post_to_frontend(
+            reply_to.origin.frontend,
+            ToFrontend::Refused { conn: reply_to.origin.conn, request_id: reply_to.request_id, code },
+        );
     }
 
     /// Closes a connection that no longer owns its session, and releases one of its requests.
-    fn reject_former_owner(&self, ReplyTo { origin, ticket }: ReplyTo) {
-        self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
-        self.post_to_core(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
+    fn reject_former_owner(&self, ReplyTo { origin, request_id }: ReplyTo) {
+        self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
+        self.post_to_frontend(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
     }
 
     /// Returns the ensemble state, or `None` on a standalone server.
@@ -478,7 +483,7 @@ impl Replica {
 
 /// The sender of a request being ordered, and where to reply.
 struct RequestSource<'a> {
-    asked: Option<ReplyTo>,
+    reply_to: Option<ReplyTo>,
     session: SessionId,
     cxid: Xid,
     identities: &'a [Identity],
@@ -488,7 +493,7 @@ struct RequestSource<'a> {
 impl RequestSource<'_> {
     /// For a request that the server itself issues.
     fn by_server(session: SessionId) -> RequestSource<'static> {
-        RequestSource { asked: None, session, cxid: Xid::new(0), identities: &[], frame: None }
+        RequestSource { reply_to: None, session, cxid: Xid::new(0), identities: &[], frame: None }
     }
 }
 

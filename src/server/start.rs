@@ -74,7 +74,7 @@ pub fn run(
         ExecutorContext { greeting, reloads, certificates, ..ExecutorContext::new(config, plan, stop.clone())? };
     let restore_gate = RestoreGate::default();
     admin::start(admin_state(&context, settings, restore_gate.clone())?);
-    systemd::notify_when_ready(context.desk.clone());
+    systemd::notify_when_ready(context.status_queries.clone());
     let ended = claim_data(&context.config).and_then(|_locks| block_on(run_executors::<OsHost>(plan, context, &dump)));
     restore_gate.on_stopped();
     audit.iter().for_each(audit::end);
@@ -103,7 +103,8 @@ fn admin_state(
     settings: Vec<EffectiveSetting>,
     restore_gate: RestoreGate,
 ) -> Result<AdminState, RunError> {
-    let ExecutorContext { config, desk, views, copies, reloads, shared, stop, certificates, .. } = context.clone();
+    let ExecutorContext { config, status_queries, node_queries, backups, reloads, shared, stop, certificates, .. } =
+        context.clone();
     let secure = match &config.local.operators.tls {
         Some(rules) => {
             let (client_port, certificates) = (certificates, certificates_of(&rules.stores, "operators")?);
@@ -116,9 +117,9 @@ fn admin_state(
         file: config.local.file.as_deref().and_then(without_secrets),
         config,
         settings,
-        desk,
-        views,
-        copies,
+        status_queries,
+        node_queries,
+        backups,
         reloads,
         shared,
         stop,

@@ -69,12 +69,12 @@ pub fn queries_for(
     };
     let roots = Roots::new(trusted);
     let path = roots.path(own, intermediates, purpose, now)?;
-    let question = |(Link { parsed, .. }, issuer): (&Link<'_>, &Link<'_>)| {
+    let query = |(Link { parsed, .. }, issuer): (&Link<'_>, &Link<'_>)| {
         let (lists, responders) = sources(parsed);
         let (serial, is_authority) = (parsed.raw_serial().to_vec(), parsed.is_ca());
         RevocationQuery { serial, is_authority, issuer: issuer.der.to_vec().into(), lists, responders }
     };
-    Ok(path.iter().zip(&path[1..]).map(question).collect())
+    Ok(path.iter().zip(&path[1..]).map(query).collect())
 }
 
 /// Returns the rest of `address` if it starts with `scheme`, in upper or lower case.
@@ -209,9 +209,9 @@ impl RevocationList {
     }
 
     /// Returns whether the certificate is revoked, or `None` if the list does not cover this kind of certificate.
-    pub fn has(&self, question: &RevocationQuery) -> Option<bool> {
-        let is_meant = self.kind.is_none_or(|for_authorities| for_authorities == question.is_authority);
-        is_meant.then(|| self.serials.contains(&question.serial))
+    pub fn has(&self, query: &RevocationQuery) -> Option<bool> {
+        let is_meant = self.kind.is_none_or(|for_authorities| for_authorities == query.is_authority);
+        is_meant.then(|| self.serials.contains(&query.serial))
     }
 }
 
@@ -231,9 +231,9 @@ fn issuer_hashes(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
 }
 
 /// Encodes the OCSP request for a certificate.
-pub fn request(question: &RevocationQuery) -> Vec<u8> {
-    let [name, key] = issuer_hashes(&question.issuer).unwrap_or_default();
-    let parts = [element(OCTETS, &[&name]), element(OCTETS, &[&key]), element(INTEGER, &[&question.serial])];
+pub fn request(query: &RevocationQuery) -> Vec<u8> {
+    let [name, key] = issuer_hashes(&query.issuer).unwrap_or_default();
+    let parts = [element(OCTETS, &[&name]), element(OCTETS, &[&key]), element(INTEGER, &[&query.serial])];
     let id = element(SEQUENCE, &[&BY_SHA1, &parts.concat()]);
     // Wrap the id in Request, requestList, TBSRequest and OCSPRequest.
     (0..4).fold(id, |inner, _| element(SEQUENCE, &[&inner]))
@@ -250,20 +250,20 @@ fn decode<T: for<'a> Decode<'a>>(bytes: &[u8]) -> Result<T, &'static str> {
 ///
 /// # Errors
 /// If the response is invalid, outdated or has no status for this certificate.
-pub fn is_revoked(answer: &[u8], question: &RevocationQuery, now: i64) -> Result<bool, &'static str> {
+pub fn is_revoked(answer: &[u8], query: &RevocationQuery, now: i64) -> Result<bool, &'static str> {
     let answer: OcspResponse = decode(answer)?;
     let body = match (answer.response_status, answer.response_bytes) {
         (OcspResponseStatus::Successful, Some(body)) => body.response,
         _ => return Err("the OCSP responder rejected the request"),
     };
     let basic: BasicOcspResponse = decode(body.as_bytes())?;
-    if !is_signed(&basic, body.as_bytes(), &question.issuer, now) {
+    if !is_signed(&basic, body.as_bytes(), &query.issuer, now) {
         return Err("the OCSP response is not signed by the certificate's issuer or an authorized responder");
     }
-    let [name, key] = issuer_hashes(&question.issuer).ok_or("the issuer's certificate cannot be parsed")?;
+    let [name, key] = issuer_hashes(&query.issuer).ok_or("the issuer's certificate cannot be parsed")?;
     let is_meant = |one: &&SingleResponse| {
         let id = &one.cert_id;
-        id.serial_number.as_bytes() == question.serial
+        id.serial_number.as_bytes() == query.serial
             && id.issuer_name_hash.as_bytes() == name
             && id.issuer_key_hash.as_bytes() == key
     };
@@ -308,10 +308,10 @@ pub fn fuzz_revocation(bytes: &[u8]) {
     let anything = CertificateDer::from(bytes.to_vec());
     let _ = queries(std::slice::from_ref(&anything), &[]);
     let (lists, responders) = (Vec::new(), Vec::new());
-    let question =
+    let query =
         RevocationQuery { serial: Vec::new(), is_authority: false, issuer: anything.clone(), lists, responders };
     assert!(RevocationList::read(bytes, "", &anything, 0).is_err(), "a CRL cannot be its own issuer");
-    assert!(is_revoked(bytes, &question, 0).is_err(), "an OCSP response cannot be its own issuer");
+    assert!(is_revoked(bytes, &query, 0).is_err(), "an OCSP response cannot be its own issuer");
 }
 
 #[cfg(test)]
@@ -336,17 +336,17 @@ mod tests {
         CertificateDer::from_pem_slice(pem).unwrap()
     }
 
-    fn question(pem: &[u8]) -> RevocationQuery {
+    fn query(pem: &[u8]) -> RevocationQuery {
         let then = UnixTime::since_unix_epoch(std::time::Duration::from_secs(THEN as u64));
         let found = queries_for(&[certificate(pem)], &[certificate(file!("ca.pem"))], Purpose::Client, then);
-        let [question] = &found.unwrap()[..] else { panic!() };
-        question.clone()
+        let [query] = &found.unwrap()[..] else { panic!() };
+        query.clone()
     }
 
     #[test]
     fn a_chain_yields_its_revocation_sources() {
         let (authority, own) = (certificate(file!("ca.pem")), certificate(file!("carol.crt")));
-        let asked = question(file!("carol.crt"));
+        let asked = query(file!("carol.crt"));
         assert_eq!(asked.lists, ["http://lists.example/all".into()], "LDAP URLs are skipped");
         assert_eq!(asked.responders, ["http://responder.example/".into()]);
         assert_eq!(request(&asked), file!("carol.request"));
@@ -362,7 +362,7 @@ mod tests {
         let [authority, other] = [file!("ca.pem"), file!("other.pem")].map(certificate);
         let has = |list: &[u8], address: &str, issuer, now| {
             let list = RevocationList::read(list, address, issuer, now)?;
-            Ok([file!("carol.crt"), file!("dave.crt")].map(|one| list.has(&question(one))))
+            Ok([file!("carol.crt"), file!("dave.crt")].map(|one| list.has(&query(one))))
         };
         let one_of_two = Ok([Some(false), Some(true)]);
         assert_eq!(has(file!("all.crl"), "anywhere", &authority, THEN), one_of_two);
@@ -388,7 +388,7 @@ mod tests {
         assert!(has(&changed, "anywhere", &authority, THEN).is_err());
         let pem = file!("ca.pem");
         assert!(has(pem, "anywhere", &authority, THEN).is_err(), "a certificate is not a CRL");
-        let for_authorities = RevocationQuery { is_authority: true, ..question(file!("dave.crt")) };
+        let for_authorities = RevocationQuery { is_authority: true, ..query(file!("dave.crt")) };
         assert_eq!(
             RevocationList::read(file!("part.crl"), PART, &authority, THEN).unwrap().has(&for_authorities),
             None
@@ -397,7 +397,7 @@ mod tests {
 
     #[test]
     fn an_ocsp_response_must_have_an_authorized_signature() {
-        let [carol, dave] = [file!("carol.crt"), file!("dave.crt")].map(question);
+        let [carol, dave] = [file!("carol.crt"), file!("dave.crt")].map(query);
         assert_eq!(is_revoked(file!("good.ocsp"), &carol, THEN), Ok(false));
         assert_eq!(is_revoked(file!("revoked.ocsp"), &dave, THEN), Ok(true));
         assert_eq!(is_revoked(file!("deputy.ocsp"), &carol, THEN), Ok(false));

@@ -18,9 +18,9 @@ use tree::scheme::Schemes;
 use super::caller::{Caller, Header};
 use super::tls::{Certificate, Peer};
 use super::{ACCEPT_RETRY_PAUSE, AdminState, host_name, query_status};
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::settings::schemes;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::settings::schemes;
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -102,7 +102,7 @@ pub(super) struct AccessRequest<'r> {
 
 /// Checks a request against the current configuration.
 pub(super) async fn authorize(
-    office: &AdminState,
+    admin: &AdminState,
     config: &Config,
     attempt: &AccessRequest<'_>,
     access: Access,
@@ -137,7 +137,7 @@ pub(super) async fn authorize(
     if access != Access::Root && (admitted.is_ok() || !caller.has("digest")) {
         return admitted;
     }
-    let root_acl = query_status(office, FourLetterCommand::Ruok).await.ok_or(Denied::Unavailable)?.root_acl;
+    let root_acl = query_status(admin, FourLetterCommand::Ruok).await.ok_or(Denied::Unavailable)?.root_acl;
     if grants_all_by_password(&root_acl, &caller.identities) {
         return Ok(());
     }
@@ -153,8 +153,8 @@ fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
 }
 
 /// Logs a warning if callers on other hosts can download or change the data because of the root's ACL.
-pub(super) async fn warn_if_exposed(office: Arc<AdminState>) {
-    let operators = &office.config.local.operators;
+pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
+    let operators = &admin.config.local.operators;
     let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else { return };
     let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
     if !(has_data_routes || operators.balance_enabled) || operators.needs_certificate || operators.is_loopback_only {
@@ -162,12 +162,12 @@ pub(super) async fn warn_if_exposed(office: Arc<AdminState>) {
     }
     let root_acl = loop {
         // A member knows the current ACL only after it has joined a leader.
-        match query_status(&office, FourLetterCommand::Ruok).await {
+        match query_status(&admin, FourLetterCommand::Ruok).await {
             Some(report) if report.mode != Mode::Idle => break report.root_acl,
             _ => sleep(10 * ACCEPT_RETRY_PAUSE).await,
         }
     };
-    if grants_all(&schemes(&office.config), &root_acl, &[]) {
+    if grants_all(&schemes(&admin.config), &root_acl, &[]) {
         tracing::warn!(
             "the admin port {address} is reachable from other hosts, and the ACL of the root znode is open to all: any caller can use the \
              enabled routes to disconnect clients, or to download, change or replace the data, protected nodes included. \

@@ -1,6 +1,6 @@
 //! The admin commands that move clients to other members: `shed_connections`, draining and rebalancing.
 //!
-//! A server can only close connections, and each client then chooses another member. `survey` asks the other members for
+//! A server can only close connections, and each client then chooses another member. `poll` asks the other members for
 //! their load, and [`plan`] decides from it. `drain` and `rebalance` act on the decision through `closing`, which sends
 //! the orders to the frontends. [`messages`] has the JSON that `ringkeeper drain` and `ringkeeper rebalance` use.
 //!
@@ -10,8 +10,8 @@ mod closing;
 pub(super) mod drain;
 pub mod messages;
 pub mod plan;
+mod poll;
 pub(super) mod rebalance;
-mod survey;
 
 use http_body_util::{BodyExt as _, Limited};
 use hyper::StatusCode;
@@ -24,9 +24,9 @@ use tokio::time::timeout;
 use super::commands::NOT_SERVING;
 use super::{AdminState, QUERY_TIMEOUT, query_status};
 use crate::executor::shared::shedding::Group;
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status_report::StatusReport;
 use closing::Closer;
 use messages::{DrainRequest, RebalanceRequest};
 
@@ -82,17 +82,17 @@ impl Failure {
 }
 
 /// Runs a command, and returns the fields of its response.
-pub(super) async fn run(office: &AdminState, route: BalanceRoute, body: Incoming) -> Result<Value, Failure> {
-    if !office.config.local.operators.balance_enabled && route != BalanceRoute::DrainStatus {
+pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming) -> Result<Value, Failure> {
+    if !admin.config.local.operators.balance_enabled && route != BalanceRoute::DrainStatus {
         let reason = "this command is disabled; set ringkeeper.admin.balance.enabled=true".to_owned();
         return Err(Failure { status: StatusCode::FORBIDDEN, reason });
     }
     Ok(match route {
-        BalanceRoute::Shed => shed(office, &read(body).await?).await?,
-        BalanceRoute::Drain => json!(drain::begin(office, parse(&read(body).await?)?).await?),
-        BalanceRoute::Undrain => json!(drain::undo(office).await?),
-        BalanceRoute::DrainStatus => json!(drain::status(office).await?),
-        BalanceRoute::Rebalance => json!(rebalance::round(office, parse(&read(body).await?)?).await?),
+        BalanceRoute::Shed => shed(admin, &read(body).await?).await?,
+        BalanceRoute::Drain => json!(drain::begin(admin, parse(&read(body).await?)?).await?),
+        BalanceRoute::Undrain => json!(drain::undo(admin).await?),
+        BalanceRoute::DrainStatus => json!(drain::status(admin).await?),
+        BalanceRoute::Rebalance => json!(rebalance::round(admin, parse(&read(body).await?)?).await?),
     })
 }
 
@@ -102,13 +102,13 @@ pub(super) fn fuzz(bytes: &[u8]) {
     assert!(percentage(bytes).unwrap_or(0) <= 100);
 }
 
-async fn shed(office: &AdminState, body: &[u8]) -> Result<Value, Failure> {
-    if own_status(office).await?.mode == Mode::Idle {
+async fn shed(admin: &AdminState, body: &[u8]) -> Result<Value, Failure> {
+    if own_status(admin).await?.mode == Mode::Idle {
         // ZooKeeper returns this error with status 200.
         return Err(Failure { status: StatusCode::OK, reason: NOT_SERVING.to_owned() });
     }
     let percentage = percentage(body)?;
-    let closed = Closer::new(office).close_any(Group::Percentage(percentage), usize::MAX).await?.closed;
+    let closed = Closer::new(admin).close_any(Group::Percentage(percentage), usize::MAX).await?.closed;
     tracing::info!(closed, percentage, "connections shed on request");
     Ok(json!({ "connections_shed": closed, "percentage_requested": percentage }))
 }
@@ -139,11 +139,11 @@ fn unreadable(error: impl std::fmt::Display) -> Failure {
     Failure::bad_request(format!("Invalid JSON or failed to read request body: {error}"))
 }
 
-async fn own_status(office: &AdminState) -> Result<StatusReport, Failure> {
-    query_status(office, FourLetterCommand::Ruok).await.ok_or_else(Failure::not_responding)
+async fn own_status(admin: &AdminState) -> Result<StatusReport, Failure> {
+    query_status(admin, FourLetterCommand::Ruok).await.ok_or_else(Failure::not_responding)
 }
 
 /// Returns this member's server id, or 0 on a standalone server.
-fn own_id(office: &AdminState) -> u64 {
-    office.config.membership.as_ref().map_or(0, |membership| membership.my_id.to_u64())
+fn own_id(admin: &AdminState) -> u64 {
+    admin.config.membership.as_ref().map_or(0, |membership| membership.my_id.to_u64())
 }

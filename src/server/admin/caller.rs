@@ -21,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use tree::acl::Identity;
 
 use super::tls::{Certificate, Peer};
-use crate::serve::auth::{AuthOutcome, authenticate, java_address, login};
+use crate::frontend::auth::{AuthOutcome, authenticate, java_address, login};
 
 /// What the `Authorization` header of a request proves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

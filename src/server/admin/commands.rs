@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::access::Access::{self, Change, Data, Status};
 use super::responses::{self as answer, Fields};
 use super::{AdminResponse, AdminState, JSON, query_status};
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status_report::StatusReport;
 
 /// One command.
 pub(super) struct Command {
@@ -30,42 +30,42 @@ enum Handler {
     /// Built from the admin thread's own state. The string is the URL query.
     Here(fn(&AdminState, &str) -> Fields),
     /// Built from a status query. Fails if the server is not serving.
-    Asked(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
+    Query(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
     /// Built from a status query, even if the member has no leader.
-    AskedAlways(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
+    QueryAlways(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
 }
 
-use Handler::{Asked, AskedAlways, Here};
+use Handler::{Here, Query, QueryAlways};
 
 const NO_FIELDS: fn(&AdminState, &StatusReport) -> Fields = |_, _| Ok(json!({}));
 
 pub(super) static ALL: &[Command] = &[
-    command(&["configuration", "conf", "config"], Status, Asked(FourLetterCommand::Ruok, answer::configuration)),
-    command(&["connection_stat_reset", "crst"], Change, Asked(FourLetterCommand::Crst, NO_FIELDS)),
-    command(&["connections", "cons"], Data, Asked(FourLetterCommand::Cons, answer::connections)),
-    command(&["dirs"], Status, Asked(FourLetterCommand::Ruok, answer::dirs)),
-    command(&["dump"], Data, Asked(FourLetterCommand::Dump, answer::dump)),
+    command(&["configuration", "conf", "config"], Status, Query(FourLetterCommand::Ruok, answer::configuration)),
+    command(&["connection_stat_reset", "crst"], Change, Query(FourLetterCommand::Crst, NO_FIELDS)),
+    command(&["connections", "cons"], Data, Query(FourLetterCommand::Cons, answer::connections)),
+    command(&["dirs"], Status, Query(FourLetterCommand::Ruok, answer::dirs)),
+    command(&["dump"], Data, Query(FourLetterCommand::Dump, answer::dump)),
     command(&["environment", "env", "envi"], Data, Here(answer::environment)),
     command(&["get_trace_mask", "gtmk"], Status, Here(answer::trace_mask)),
-    command(&["hash"], Status, Asked(FourLetterCommand::Hash, answer::hash)),
-    command(&["initial_configuration", "icfg"], Data, Asked(FourLetterCommand::Ruok, answer::initial_configuration)),
-    command(&["is_read_only", "isro"], Status, Asked(FourLetterCommand::Ruok, answer::is_read_only)),
-    command(&["last_snapshot", "lsnp"], Status, Asked(FourLetterCommand::Ruok, answer::last_snapshot)),
-    command(&["leader", "lead"], Status, Asked(FourLetterCommand::Mntr, answer::leader)),
-    command(&["monitor", "mntr"], Status, Asked(FourLetterCommand::Mntr, answer::monitor)),
-    command(&["observer_connection_stat_reset", "orst"], Change, Asked(FourLetterCommand::Ruok, NO_FIELDS)),
-    command(&["observers", "obsr"], Status, Asked(FourLetterCommand::Mntr, answer::observers)),
-    command(&["ruok"], Status, Asked(FourLetterCommand::Ruok, NO_FIELDS)),
-    command(&["server_stats", "srvr"], Status, Asked(FourLetterCommand::Srvr, answer::server_stats)),
+    command(&["hash"], Status, Query(FourLetterCommand::Hash, answer::hash)),
+    command(&["initial_configuration", "icfg"], Data, Query(FourLetterCommand::Ruok, answer::initial_configuration)),
+    command(&["is_read_only", "isro"], Status, Query(FourLetterCommand::Ruok, answer::is_read_only)),
+    command(&["last_snapshot", "lsnp"], Status, Query(FourLetterCommand::Ruok, answer::last_snapshot)),
+    command(&["leader", "lead"], Status, Query(FourLetterCommand::Mntr, answer::leader)),
+    command(&["monitor", "mntr"], Status, Query(FourLetterCommand::Mntr, answer::monitor)),
+    command(&["observer_connection_stat_reset", "orst"], Change, Query(FourLetterCommand::Ruok, NO_FIELDS)),
+    command(&["observers", "obsr"], Status, Query(FourLetterCommand::Mntr, answer::observers)),
+    command(&["ruok"], Status, Query(FourLetterCommand::Ruok, NO_FIELDS)),
+    command(&["server_stats", "srvr"], Status, Query(FourLetterCommand::Srvr, answer::server_stats)),
     command(&["set_trace_mask", "stmk"], Change, Here(answer::set_trace_mask)),
-    command(&["stat_reset", "srst"], Change, Asked(FourLetterCommand::Srst, NO_FIELDS)),
-    command(&["stats", "stat"], Data, Asked(FourLetterCommand::Stat, answer::stats)),
+    command(&["stat_reset", "srst"], Change, Query(FourLetterCommand::Srst, NO_FIELDS)),
+    command(&["stats", "stat"], Data, Query(FourLetterCommand::Stat, answer::stats)),
     command(&["system_properties", "sysp"], Data, Here(answer::system_properties)),
-    command(&["voting_view"], Status, Asked(FourLetterCommand::Ruok, answer::voting_view)),
-    command(&["watch_summary", "wchs"], Status, Asked(FourLetterCommand::Wchs, answer::watch_summary)),
-    command(&["watches", "wchc"], Data, Asked(FourLetterCommand::Wchc, answer::watches)),
-    command(&["watches_by_path", "wchp"], Data, Asked(FourLetterCommand::Wchp, answer::watches_by_path)),
-    command(&["zabstate"], Status, AskedAlways(FourLetterCommand::Mntr, answer::zab_state)),
+    command(&["voting_view"], Status, Query(FourLetterCommand::Ruok, answer::voting_view)),
+    command(&["watch_summary", "wchs"], Status, Query(FourLetterCommand::Wchs, answer::watch_summary)),
+    command(&["watches", "wchc"], Data, Query(FourLetterCommand::Wchc, answer::watches)),
+    command(&["watches_by_path", "wchp"], Data, Query(FourLetterCommand::Wchp, answer::watches_by_path)),
+    command(&["zabstate"], Status, QueryAlways(FourLetterCommand::Mntr, answer::zab_state)),
 ];
 
 pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
@@ -82,13 +82,13 @@ pub(super) fn list(url: &str) -> String {
 }
 
 /// Runs a command. As in ZooKeeper, most failures have status 200 and an `error` field.
-pub(super) async fn run(office: &AdminState, command: &Command, query: &str) -> AdminResponse {
+pub(super) async fn run(admin: &AdminState, command: &Command, query: &str) -> AdminResponse {
     let name = command.names[0];
     let fields = match &command.handler {
-        Here(make) => make(office, query),
-        Asked(word, make) | AskedAlways(word, make) => match query_status(office, *word).await {
-            Some(report) if matches!(command.handler, AskedAlways(..)) || report.mode != Mode::Idle => {
-                make(office, &report)
+        Here(make) => make(admin, query),
+        Query(word, make) | QueryAlways(word, make) => match query_status(admin, *word).await {
+            Some(report) if matches!(command.handler, QueryAlways(..)) || report.mode != Mode::Idle => {
+                make(admin, &report)
             }
             _ => Err(NOT_SERVING.to_owned()),
         },

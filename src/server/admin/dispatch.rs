@@ -17,8 +17,8 @@ use super::{
     AdminResponse, AdminState, HTML, HttpPort, PROMETHEUS, commands, log, not_responding, page, prometheus,
     query_status, snapshot,
 };
+use crate::frontend::four_letter::command::FourLetterCommand;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::command::FourLetterCommand;
 
 /// The state that the requests of one HTTP connection share.
 pub(super) struct Connection {
@@ -36,9 +36,9 @@ impl Connection {
     }
 
     /// Handles one request.
-    pub(super) async fn answer(&self, office: &AdminState, request: Request<Incoming>) -> AdminResponse {
-        let reloaded = office.reloads.latest();
-        let config = reloaded.as_deref().unwrap_or(&office.config);
+    pub(super) async fn answer(&self, admin: &AdminState, request: Request<Incoming>) -> AdminResponse {
+        let reloaded = admin.reloads.latest();
+        let config = reloaded.as_deref().unwrap_or(&admin.config);
         let found = route::resolve(request.method(), request.uri().path(), &config.local.operators.command_url);
         let Some((route, access)) =
             found.filter(|(_, access)| self.port == HttpPort::Admin || *access == Access::Public)
@@ -48,15 +48,15 @@ impl Connection {
         let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
         let is_ruok = name(route) == "ruok";
         let attempt = AccessRequest { peer: &self.peer, caller: &caller, headers: request.headers(), is_ruok };
-        match authorize(office, config, &attempt, access).await {
-            Ok(()) => self.run(office, config, route, &caller, request).await,
+        match authorize(admin, config, &attempt, access).await {
+            Ok(()) => self.run(admin, config, route, &caller, request).await,
             Err(denied) => reject(config, (route, access), &caller, &denied),
         }
     }
 
     async fn run(
         &self,
-        office: &AdminState,
+        admin: &AdminState,
         config: &Config,
         route: Route,
         caller: &Caller,
@@ -65,25 +65,25 @@ impl Connection {
         let operators = &config.local.operators;
         let query = request.uri().query().unwrap_or_default();
         match route {
-            Route::Metrics => match query_status(office, FourLetterCommand::Mntr).await {
+            Route::Metrics => match query_status(admin, FourLetterCommand::Mntr).await {
                 Some(report) => AdminResponse::new(StatusCode::OK, PROMETHEUS, prometheus::text(&report)),
                 None => not_responding(),
             },
-            Route::Live => query_status(office, FourLetterCommand::Ruok)
+            Route::Live => query_status(admin, FourLetterCommand::Ruok)
                 .await
                 .map_or_else(not_responding, |_| AdminResponse::text(StatusCode::OK, "live")),
-            Route::Ready => ready(office).await,
-            Route::Page(route) => page::answer(office, route, caller, request).await,
+            Route::Ready => ready(admin).await,
+            Route::Page(route) => page::answer(admin, route, caller, request).await,
             Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),
-            Route::Command(command) => commands::run(office, command, query).await,
+            Route::Command(command) => commands::run(admin, command, query).await,
             Route::UnknownCommand => commands::unknown(&request.uri().path()[operators.command_url.len() + 1..]),
             Route::Snapshot | Route::Log if !operators.snapshot_enabled => {
                 let reason = "snapshots are disabled by admin.snapshot.enabled=false";
                 Entry::new(name(route), caller, config).failed(reason);
                 commands::failure(name(route), StatusCode::SERVICE_UNAVAILABLE, reason)
             }
-            Route::Snapshot => logged(&Entry::new("snapshot", caller, config), snapshot::answer(office, query).await),
-            Route::Log => self.logged_once(Entry::new("log", caller, config), log::answer(office, query).await),
+            Route::Snapshot => logged(&Entry::new("snapshot", caller, config), snapshot::answer(admin, query).await),
+            Route::Log => self.logged_once(Entry::new("log", caller, config), log::answer(admin, query).await),
             Route::RestoreWithoutBody => commands::failure(
                 "restore",
                 StatusCode::NOT_IMPLEMENTED,
@@ -91,16 +91,16 @@ impl Connection {
             ),
             Route::Restore => {
                 let entry = Entry::new("restore", caller, config);
-                restore::answer(office, entry, request.into_body(), &self.pending_reply).await
+                restore::answer(admin, entry, request.into_body(), &self.pending_reply).await
             }
             Route::Balance(route) => {
-                self.balance(office, route, Entry::new(route.name(), caller, config), request.into_body()).await
+                self.balance(admin, route, Entry::new(route.name(), caller, config), request.into_body()).await
             }
         }
     }
 
-    async fn balance(&self, office: &AdminState, route: BalanceRoute, entry: Entry, body: Incoming) -> AdminResponse {
-        match (balance::run(office, route, body).await, route) {
+    async fn balance(&self, admin: &AdminState, route: BalanceRoute, entry: Entry, body: Incoming) -> AdminResponse {
+        match (balance::run(admin, route, body).await, route) {
             (Ok(fields), BalanceRoute::DrainStatus) => commands::success(route.name(), fields),
             (Ok(fields), BalanceRoute::Rebalance) => self.logged_once(entry, commands::success(route.name(), fields)),
             (Ok(fields), _) => logged(&entry, commands::success(route.name(), fields)),
@@ -159,15 +159,15 @@ fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, de
     }
 }
 
-async fn ready(office: &AdminState) -> AdminResponse {
-    if office.shared.shedding.is_draining() {
+async fn ready(admin: &AdminState) -> AdminResponse {
+    if admin.shared.shedding.is_draining() {
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this server is draining");
     }
-    if office.shared.is_damaged() {
+    if admin.shared.is_damaged() {
         let reason = "this member's data is damaged, and it waits for a leader's state";
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    match query_status(office, FourLetterCommand::Ruok).await.map(|report| report.mode) {
+    match query_status(admin, FourLetterCommand::Ruok).await.map(|report| report.mode) {
         Some(Mode::Idle | Mode::ReadOnly) => {
             AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader")
         }

@@ -24,8 +24,8 @@ use tokio::time::timeout;
 use super::{AdminResponse, AdminState, BYTES, not_responding, query_status};
 use crate::backup_source::LogRange;
 use crate::backup_source::retention::BackupPosition;
+use crate::frontend::four_letter::command::FourLetterCommand;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::command::FourLetterCommand;
 use crate::task::clock::Now;
 
 /// Timeout of a sync, unless a tick is longer. A leader hears from an idle Java follower only twice per tick.
@@ -34,21 +34,21 @@ const SYNC_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Handles an authorized request.
-pub(super) async fn answer(office: &AdminState, query: &str) -> AdminResponse {
-    respond(office, query).await.unwrap_or_else(|refusal| refusal)
+pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
+    respond(admin, query).await.unwrap_or_else(|refusal| refusal)
 }
 
-async fn respond(office: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
+async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
     let parameter = |prefix| query.split('&').find_map(|pair| pair.strip_prefix(prefix));
     let after = parameter("after=0x").and_then(|zxid| u64::from_str_radix(zxid, 16).ok()).map(Zxid::from_u64);
     let usage = "the parameter after must be a zxid, as in /log?after=0x5";
     let after = after.ok_or_else(|| AdminResponse::text(StatusCode::BAD_REQUEST, usage))?;
     let synced_at = (parameter("sync=") == Some("true")).then(|| Now::read().wall.to_i64());
-    let upto = if synced_at.is_some() { sync(office).await? } else { last_applied(office).await? };
+    let upto = if synced_at.is_some() { sync(admin).await? } else { last_applied(admin).await? };
     let backup = parameter("backup=").and_then(|id| id.parse().ok()).unwrap_or(0);
     let read = async {
-        office.copies.positions.request(BackupPosition { backup, after: after.min(upto) }).await?;
-        if after < upto { office.copies.log.request(LogRange { after, upto }).await } else { Some(Some(Vec::new())) }
+        admin.backups.positions.request(BackupPosition { backup, after: after.min(upto) }).await?;
+        if after < upto { admin.backups.log.request(LogRange { after, upto }).await } else { Some(Some(Vec::new())) }
     };
     let entries = timeout(READ_TIMEOUT, read).await.ok().flatten().ok_or_else(not_responding)?;
     let entries = entries.ok_or_else(|| {
@@ -59,20 +59,20 @@ async fn respond(office: &AdminState, query: &str) -> Result<AdminResponse, Admi
     let mut headers = vec![("last_zxid", format!("0x{:x}", upto.to_u64()))];
     headers.extend(synced_at.map(|time| ("synced_at", time.to_string())));
     if after > upto {
-        let report = query_status(office, FourLetterCommand::Mntr).await.ok_or_else(not_responding)?;
+        let report = query_status(admin, FourLetterCommand::Mntr).await.ok_or_else(not_responding)?;
         headers.extend(report.replica.ensemble.as_ref().map(|ensemble| ("epoch", ensemble.epoch.to_string())));
     }
     Ok(AdminResponse { headers, ..AdminResponse::new(StatusCode::OK, BYTES, body) })
 }
 
-async fn last_applied(office: &AdminState) -> Result<Zxid, AdminResponse> {
-    let report = query_status(office, FourLetterCommand::Srvr).await.ok_or_else(not_responding)?;
+async fn last_applied(admin: &AdminState) -> Result<Zxid, AdminResponse> {
+    let report = query_status(admin, FourLetterCommand::Srvr).await.ok_or_else(not_responding)?;
     if matches!(report.mode, Mode::Idle | Mode::ReadOnly) { Err(no_quorum()) } else { Ok(report.summary.zxid) }
 }
 
-async fn sync(office: &AdminState) -> Result<Zxid, AdminResponse> {
-    let limit = SYNC_TIMEOUT_MIN.max(Duration::from_millis(office.config.ensemble.tick_time_ms.into()));
-    timeout(limit, office.copies.barriers.request(())).await.ok().flatten().ok_or_else(no_quorum)
+async fn sync(admin: &AdminState) -> Result<Zxid, AdminResponse> {
+    let limit = SYNC_TIMEOUT_MIN.max(Duration::from_millis(admin.config.ensemble.tick_time_ms.into()));
+    timeout(limit, admin.backups.barriers.request(())).await.ok().flatten().ok_or_else(no_quorum)
 }
 
 fn no_quorum() -> AdminResponse {

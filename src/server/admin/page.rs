@@ -31,7 +31,7 @@ use tokio::time::timeout;
 
 use super::caller::{self, Caller};
 use super::{AdminResponse, AdminState, HTML, JSON, QUERY_TIMEOUT, balance, host_name, not_responding, query_status};
-use crate::serve::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::command::FourLetterCommand;
 
 /// Maximum request body in bytes: enough for node data of the default maximum size with every second byte escaped.
 const REQUEST_BODY_LEN_MAX: usize = 2 << 20;
@@ -90,12 +90,12 @@ pub(super) enum PageRoute {
 
 /// Handles an authorized request.
 pub(super) async fn answer(
-    office: &AdminState,
+    admin: &AdminState,
     route: PageRoute,
     caller: &Caller,
     request: Request<Incoming>,
 ) -> AdminResponse {
-    let answer = run(office, route, caller, request).await.unwrap_or_else(|refusal| refusal);
+    let answer = run(admin, route, caller, request).await.unwrap_or_else(|refusal| refusal);
     answer
         .with_header("content-security-policy", &PAGE.policy)
         .with_header("cache-control", "no-store")
@@ -104,7 +104,7 @@ pub(super) async fn answer(
 }
 
 async fn run(
-    office: &AdminState,
+    admin: &AdminState,
     route: PageRoute,
     caller: &Caller,
     request: Request<Incoming>,
@@ -113,24 +113,24 @@ async fn run(
         PageRoute::Html => return Ok(AdminResponse::new(StatusCode::OK, HTML, PAGE.html.as_str())),
         PageRoute::Now => {
             let since = request.uri().query().and_then(|query| query.strip_prefix("since=")?.parse().ok());
-            office.record.since(&office.config, since.unwrap_or(0)).await
+            admin.record.since(&admin.config, since.unwrap_or(0)).await
         }
-        PageRoute::Heaviest => office.record.heaviest(),
+        PageRoute::Heaviest => admin.record.heaviest(),
         PageRoute::Connections => {
-            connections::list(&query_status(office, FourLetterCommand::Cons).await.ok_or_else(not_responding)?)
+            connections::list(&query_status(admin, FourLetterCommand::Cons).await.ok_or_else(not_responding)?)
         }
         PageRoute::Warnings => warnings(),
-        PageRoute::Settings => settings(office),
-        PageRoute::Node => node::get(office, caller, parse_request(request).await?).await,
+        PageRoute::Settings => settings(admin),
+        PageRoute::Node => node::get(admin, caller, parse_request(request).await?).await,
         PageRoute::Change => {
             let change = parse_request(request).await?;
-            if !office.config.local.operators.is_page_writable {
+            if !admin.config.local.operators.is_page_writable {
                 return Err(AdminResponse::text(
                     StatusCode::FORBIDDEN,
                     "changes from the web page are disabled: set ringkeeper.page.writable=true to allow them",
                 ));
             }
-            change::make(office, caller, change).await
+            change::make(admin, caller, change).await
         }
     };
     Ok(AdminResponse::new(StatusCode::OK, JSON, value.to_string()))
@@ -162,10 +162,10 @@ fn warnings() -> Value {
 }
 
 /// Returns the settings as `check-config` prints them.
-fn settings(office: &AdminState) -> Value {
+fn settings(admin: &AdminState) -> Value {
     let one = |EffectiveSetting { key, value, origin }: &EffectiveSetting| json!({ "key": key, "value": value, "origin": origin.to_string(), "is_default": *origin == Origin::Default });
-    let latest = office.reloads.latest_settings();
-    latest.as_deref().unwrap_or(&office.settings).iter().map(one).collect()
+    let latest = admin.reloads.latest_settings();
+    latest.as_deref().unwrap_or(&admin.settings).iter().map(one).collect()
 }
 
 /// Fuzz target: parses arbitrary bytes as each kind of browser input, to find panics.

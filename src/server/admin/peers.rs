@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 use zab::config::{EnsembleConfig, MemberSpec};
 
 use super::own_address;
-use crate::serve::four_letter::status_report::StatusReport;
+use crate::frontend::four_letter::status_report::StatusReport;
 
 /// Timeout for one member's response.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,10 +55,10 @@ pub(super) fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Add
 
 /// Queries all members concurrently.
 pub(super) async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<ServerStats>)> {
-    let asked = members.into_iter().map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
+    let tasks = members.into_iter().map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
     let mut answers = Vec::new();
-    for (sid, question) in asked.collect::<Vec<_>>() {
-        answers.push((sid, question.await.unwrap_or_else(|error| Err(io::Error::other(error)))));
+    for (sid, task) in tasks.collect::<Vec<_>>() {
+        answers.push((sid, task.await.unwrap_or_else(|error| Err(io::Error::other(error)))));
     }
     answers
 }

@@ -8,8 +8,8 @@
 
 use std::fmt::Write as _;
 
-use crate::serve::four_letter::samples::{Decimal, Group, groups, labels};
-use crate::serve::four_letter::status_report::StatusReport;
+use crate::frontend::four_letter::samples::{Decimal, Group, groups, labels};
+use crate::frontend::four_letter::status_report::StatusReport;
 
 /// Formats all metrics.
 pub fn text(report: &StatusReport) -> String {

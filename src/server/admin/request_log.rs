@@ -6,8 +6,8 @@ use config::{Audit, Config};
 
 use super::access::Denied;
 use super::caller::Caller;
+use crate::frontend::auth::java_address;
 use crate::security::audit::{AuditBatch, AuditEvent, AuditOutcome};
-use crate::serve::auth::java_address;
 use crate::task::clock::Now;
 use crate::task::log_throttle::LogThrottle;
 

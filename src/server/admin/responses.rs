@@ -10,22 +10,22 @@ use serde_json::{Map, Value, json};
 use zab::config::{EnsembleConfig, MemberAddress, MemberSpec};
 
 use super::AdminState;
+use crate::frontend::four_letter::host::directory_bytes;
+use crate::frontend::four_letter::report::{ConnStatus, ServerSummary};
+use crate::frontend::four_letter::status::{LearnerStatus, MemberState};
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::four_letter::{environment as host_environment, mntr, watch_totals};
 use crate::log::recovery::data_paths::DataPaths;
 use crate::mailbox::messages::Mode;
 use crate::metrics::{RequestLatency, Sizes};
-use crate::serve::four_letter::host::directory_bytes;
-use crate::serve::four_letter::report::{ConnStatus, ServerSummary};
-use crate::serve::four_letter::status::{LearnerStatus, MemberState};
-use crate::serve::four_letter::status_report::StatusReport;
-use crate::serve::four_letter::{environment as host_environment, mntr, watch_totals};
 
 const DIGEST_VERSION: i32 = 2;
 
 /// The fields of a response, or an error message.
 pub(super) type Fields = Result<Value, String>;
 
-pub(super) fn configuration(office: &AdminState, _: &StatusReport) -> Fields {
-    let (local, ensemble) = (&office.config.local, &office.config.ensemble);
+pub(super) fn configuration(admin: &AdminState, _: &StatusReport) -> Fields {
+    let (local, ensemble) = (&admin.config.local, &admin.config.ensemble);
     let dir = |dir: &PathBuf| dir.join("version-2").display().to_string();
     Ok(json!({
         "client_port": match local.client_port {
@@ -38,13 +38,13 @@ pub(super) fn configuration(office: &AdminState, _: &StatusReport) -> Fields {
         "max_client_cnxns": local.max_client_cnxns,
         "min_session_timeout": ensemble.session_timeout_min_ms,
         "max_session_timeout": ensemble.session_timeout_max_ms,
-        "server_id": my_id(office).map_or(0, Sid::to_u64),
+        "server_id": my_id(admin).map_or(0, Sid::to_u64),
         "client_port_listen_backlog": local.listen_backlog.map_or(-1, i64::from),
     }))
 }
 
-fn my_id(office: &AdminState) -> Option<Sid> {
-    office.config.membership.as_ref().map(|membership| membership.my_id)
+fn my_id(admin: &AdminState) -> Option<Sid> {
+    admin.config.membership.as_ref().map(|membership| membership.my_id)
 }
 
 pub(super) fn connections(_: &AdminState, report: &StatusReport) -> Fields {
@@ -60,7 +60,7 @@ fn by_port(report: &StatusReport, is_full: bool) -> Value {
 }
 
 fn all_connections(report: &StatusReport) -> impl Iterator<Item = &ConnStatus> {
-    report.serve.iter().flat_map(|core| &core.conns)
+    report.frontends.iter().flat_map(|frontend| &frontend.conns)
 }
 
 fn connection(conn: &ConnStatus, is_full: bool) -> Value {
@@ -97,13 +97,13 @@ fn join(fields: &mut Value, more: Value) {
     }
 }
 
-fn sizes(office: &AdminState) -> (u64, u64) {
-    let paths = DataPaths::new(&office.config);
+fn sizes(admin: &AdminState) -> (u64, u64) {
+    let paths = DataPaths::new(&admin.config);
     (directory_bytes(&paths.base), directory_bytes(&paths.log_base))
 }
 
-pub(super) fn dirs(office: &AdminState, _: &StatusReport) -> Fields {
-    let (data, log) = sizes(office);
+pub(super) fn dirs(admin: &AdminState, _: &StatusReport) -> Fields {
+    let (data, log) = sizes(admin);
     Ok(json!({ "datadir_size": data, "logdir_size": log }))
 }
 
@@ -129,17 +129,17 @@ pub(super) fn system_properties(_: &AdminState, _: &str) -> Fields {
     Ok(all.collect())
 }
 
-pub(super) fn trace_mask(office: &AdminState, _: &str) -> Fields {
-    Ok(json!({ "tracemask": office.shared.trace_mask() }))
+pub(super) fn trace_mask(admin: &AdminState, _: &str) -> Fields {
+    Ok(json!({ "tracemask": admin.shared.trace_mask() }))
 }
 
-pub(super) fn set_trace_mask(office: &AdminState, query: &str) -> Fields {
+pub(super) fn set_trace_mask(admin: &AdminState, query: &str) -> Fields {
     const WANTED: &str = "setTraceMask requires long traceMask argument";
     let found = query.split('&').find_map(|pair| pair.strip_prefix("traceMask="));
     let found = found.ok_or_else(|| WANTED.to_owned())?;
     let mask = found.parse().map_err(|_| format!("{WANTED}, got {found}"))?;
-    office.shared.set_trace_mask(mask);
-    trace_mask(office, query)
+    admin.shared.set_trace_mask(mask);
+    trace_mask(admin, query)
 }
 
 pub(super) fn hash(_: &AdminState, report: &StatusReport) -> Fields {
@@ -147,17 +147,17 @@ pub(super) fn hash(_: &AdminState, report: &StatusReport) -> Fields {
     Ok(json!({ "digests": report.digests.iter().map(digest).collect::<Vec<_>>() }))
 }
 
-pub(super) fn initial_configuration(office: &AdminState, _: &StatusReport) -> Fields {
-    Ok(json!({ "initial_configuration": office.file.as_ref().filter(|_| my_id(office).is_none()) }))
+pub(super) fn initial_configuration(admin: &AdminState, _: &StatusReport) -> Fields {
+    Ok(json!({ "initial_configuration": admin.file.as_ref().filter(|_| my_id(admin).is_none()) }))
 }
 
 pub(super) fn is_read_only(_: &AdminState, report: &StatusReport) -> Fields {
     Ok(json!({ "read_only": report.mode == Mode::ReadOnly }))
 }
 
-pub(super) fn last_snapshot(office: &AdminState, _: &StatusReport) -> Fields {
+pub(super) fn last_snapshot(admin: &AdminState, _: &StatusReport) -> Fields {
     // Search all subdirectories. One holds the snapshots; the others hold logs or are about to be deleted.
-    let dirs = fs::read_dir(DataPaths::new(&office.config).base).into_iter().flatten().flatten();
+    let dirs = fs::read_dir(DataPaths::new(&admin.config).base).into_iter().flatten().flatten();
     let files = dirs.flat_map(|dir| fs::read_dir(dir.path()).into_iter().flatten().flatten());
     let found = files.filter_map(|file| Some((storage::snapshot::seq_of(file.file_name().to_str()?)?, file.path())));
     let Some((zxid, path)) = found.max() else { return Ok(json!({ "zxid": "ffffffffffffffff", "timestamp": -1 })) };
@@ -182,8 +182,8 @@ pub(super) fn leader(_: &AdminState, report: &StatusReport) -> Fields {
     }))
 }
 
-pub(super) fn monitor(office: &AdminState, report: &StatusReport) -> Fields {
-    let text = mntr::text(&report.gauges, &report.metrics, office.config.local.operators.metrics.is_some());
+pub(super) fn monitor(admin: &AdminState, report: &StatusReport) -> Fields {
+    let text = mntr::text(&report.gauges, &report.metrics, admin.config.local.operators.metrics.is_some());
     let pairs = text.lines().filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
     let value =
         |text: &str| serde_json::from_str::<serde_json::Number>(text).map_or_else(|_| text.into(), Value::Number);
@@ -205,7 +205,7 @@ fn buffers(sizes: Sizes) -> Value {
     json!({ "last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max })
 }
 
-pub(super) fn server_stats(office: &AdminState, report: &StatusReport) -> Fields {
+pub(super) fn server_stats(admin: &AdminState, report: &StatusReport) -> Fields {
     let ServerSummary {
         latency,
         received,
@@ -218,8 +218,8 @@ pub(super) fn server_stats(office: &AdminState, report: &StatusReport) -> Fields
         node_count,
         proposals,
     } = &report.summary;
-    let (data, log) = sizes(office);
-    let [plain_from_here, plain_from_afar] = office.shared.plain_connections();
+    let (data, log) = sizes(admin);
+    let [plain_from_here, plain_from_afar] = admin.shared.plain_connections();
     let mut fields = json!({
         "version": VERSION_TEXT,
         "read_only": is_read_only,
@@ -239,7 +239,7 @@ pub(super) fn server_stats(office: &AdminState, report: &StatusReport) -> Fields
             "min_latency": latency.min_ms,
             "num_alive_client_connections": connections,
             "uptime": report.uptime_ms,
-            "auth_failed_count": office.shared.failed_auths(),
+            "auth_failed_count": admin.shared.failed_auths(),
             "non_mtlsremote_conn_count": plain_from_afar,
             "non_mtlslocal_conn_count": plain_from_here,
         },
@@ -256,8 +256,8 @@ fn average(latency: &RequestLatency) -> f64 {
     latency.average_text().parse().unwrap_or_default()
 }
 
-pub(super) fn stats(office: &AdminState, report: &StatusReport) -> Fields {
-    let mut fields = server_stats(office, report)?;
+pub(super) fn stats(admin: &AdminState, report: &StatusReport) -> Fields {
+    let mut fields = server_stats(admin, report)?;
     join(&mut fields, by_port(report, false));
     Ok(fields)
 }
@@ -281,19 +281,19 @@ pub(super) fn voting_view(_: &AdminState, report: &StatusReport) -> Fields {
 }
 
 pub(super) fn watch_summary(_: &AdminState, report: &StatusReport) -> Fields {
-    let totals = watch_totals(&report.serve);
+    let totals = watch_totals(&report.frontends);
     Ok(json!({ "num_connections": totals.connections, "num_paths": totals.paths, "num_total_watches": totals.watches }))
 }
 
 pub(super) fn watches(_: &AdminState, report: &StatusReport) -> Fields {
-    let all = report.serve.iter().flat_map(|core| &core.by_session);
+    let all = report.frontends.iter().flat_map(|frontend| &frontend.by_session);
     let all: Map<String, Value> = all.map(|(session, paths)| (session.to_i64().to_string(), json!(paths))).collect();
     Ok(json!({ "session_id_to_watched_paths": all }))
 }
 
 pub(super) fn watches_by_path(_: &AdminState, report: &StatusReport) -> Fields {
     let mut all: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
-    for (path, sessions) in report.serve.iter().flat_map(|core| &core.by_path) {
+    for (path, sessions) in report.frontends.iter().flat_map(|frontend| &frontend.by_path) {
         all.entry(path).or_default().extend(sessions.iter().map(|session| session.to_i64()));
     }
     Ok(json!({ "path_to_session_ids": all }))
@@ -317,8 +317,8 @@ fn addresses(member: &MemberSpec, port: fn(&MemberAddress) -> u16) -> Value {
     })
 }
 
-pub(super) fn zab_state(office: &AdminState, report: &StatusReport) -> Fields {
-    let Some(me) = my_id(office) else { return Ok(json!({ "voting": false, "zabstate": "" })) };
+pub(super) fn zab_state(admin: &AdminState, report: &StatusReport) -> Fields {
+    let Some(me) = my_id(admin) else { return Ok(json!({ "voting": false, "zabstate": "" })) };
     let members = members(report);
     let spec = members.get(&me);
     let last = report.summary.zxid;

@@ -27,10 +27,10 @@ use tokio::time::timeout;
 
 use super::request_log::Entry;
 use super::{AdminResponse, AdminState, QUERY_TIMEOUT, commands, query_status};
+use crate::frontend::four_letter::command::FourLetterCommand;
 use crate::log::recovery::restored;
 use crate::metrics::Counter;
 use crate::process::signals::StopReason;
-use crate::serve::four_letter::command::FourLetterCommand;
 
 const COMMAND: &str = "restore";
 const UPLOAD_NAME: &str = "received";
@@ -77,13 +77,13 @@ enum RestoreError {
 
 /// Handles an authorized request. The connection keeps `pending_reply` until it closes.
 pub(super) async fn answer(
-    office: &AdminState,
+    admin: &AdminState,
     entry: Entry,
     body: Incoming,
     pending_reply: &Mutex<Option<PendingReply>>,
 ) -> AdminResponse {
-    let mut stopped = office.restore_gate.stopped.subscribe();
-    match restore(office, &entry, body).await {
+    let mut stopped = admin.restore_gate.stopped.subscribe();
+    match restore(admin, &entry, body).await {
         Ok(zxid) => {
             // `AdminState` owns the sender, so this cannot fail.
             let _ = stopped.wait_for(|has_stopped| *has_stopped).await;
@@ -99,21 +99,20 @@ pub(super) async fn answer(
                 }
                 RestoreError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
             };
-            counter.into_iter().for_each(|counter| office.shared.count_admin(counter));
+            counter.into_iter().for_each(|counter| admin.shared.count_admin(counter));
             entry.failed(&error.to_string());
             commands::failure(COMMAND, status, &error.to_string())
         }
     }
 }
 
-async fn restore(office: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
-    let upload =
-        Upload { _running: admit(office)?, path: version_dir(&office.config.local.data_dir).join(UPLOAD_NAME) };
-    let idle_max = Duration::from_millis(office.config.local.operators.idle_timeout_ms.into());
+async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
+    let upload = Upload { _running: admit(admin)?, path: version_dir(&admin.config.local.data_dir).join(UPLOAD_NAME) };
+    let idle_max = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
     receive(&upload.path, body, idle_max).await.map_err(RestoreError::Failed)?;
-    let report = query_status(office, FourLetterCommand::Srvr).await;
+    let report = query_status(admin, FourLetterCommand::Srvr).await;
     let reached = report.ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?.summary.zxid;
-    let (config, stop, entry) = (office.config.clone(), office.stop.clone(), entry.clone());
+    let (config, stop, entry) = (admin.config.clone(), admin.stop.clone(), entry.clone());
     let (sender, result) = oneshot::channel();
     // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
     let work = move || {
@@ -133,18 +132,18 @@ async fn restore(office: &AdminState, entry: &Entry, body: Incoming) -> Result<Z
 }
 
 /// Checks that a restore may begin, and takes the lock that excludes other restores.
-fn admit(office: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
-    let operators = &office.config.local.operators;
+fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
+    let operators = &admin.config.local.operators;
     if !operators.restore_enabled {
         return Err(RestoreError::Disabled);
     }
-    if office.config.membership.is_some() {
+    if admin.config.membership.is_some() {
         return Err(RestoreError::Member);
     }
     let running =
-        Arc::clone(&office.restore_gate.running).try_lock_owned().ok().filter(|_| office.stop.reason().is_none());
+        Arc::clone(&admin.restore_gate.running).try_lock_owned().ok().filter(|_| admin.stop.reason().is_none());
     let running = running.ok_or(RestoreError::Busy)?;
-    let mut last = office.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
     let pause = Duration::from_millis(operators.copy_pause.into());
     if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
         return Err(RestoreError::Limited { wait_s: wait.as_secs() + 1 });

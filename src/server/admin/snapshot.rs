@@ -15,16 +15,16 @@ use serde_json::json;
 use storage::{OsDisk, SnapshotError, SnapshotReader};
 
 use super::{AdminResponse, AdminState, BYTES, commands, query_status};
+use crate::frontend::four_letter::command::FourLetterCommand;
 use crate::mailbox::messages::Mode;
 use crate::metrics::Counter;
 use crate::replica::snapshots::parse_metadata;
-use crate::serve::four_letter::command::FourLetterCommand;
 
 const COMMAND: &str = "snapshot";
 
 /// Handles an authorized request.
-pub(super) async fn answer(office: &AdminState, query: &str) -> AdminResponse {
-    if query_status(office, FourLetterCommand::Ruok)
+pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
+    if query_status(admin, FourLetterCommand::Ruok)
         .await
         .is_none_or(|report| matches!(report.mode, Mode::Idle | Mode::ReadOnly))
     {
@@ -32,12 +32,12 @@ pub(super) async fn answer(office: &AdminState, query: &str) -> AdminResponse {
                       one and run `ringkeeper export`";
         return commands::failure(COMMAND, StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    if is_rate_limited(office) {
-        office.shared.count_admin(Counter::SnapshotsLimited);
+    if is_rate_limited(admin) {
+        admin.shared.count_admin(Counter::SnapshotsLimited);
         let reason = "another snapshot was just taken: try again, or lower admin.rateLimiterIntervalInMS";
         return commands::failure(COMMAND, StatusCode::TOO_MANY_REQUESTS, reason);
     }
-    let opened = match office.copies.snapshots.request(()).await.flatten() {
+    let opened = match admin.backups.snapshots.request(()).await.flatten() {
         Some(path) => open(&path).map_err(|error| format!("cannot read the snapshot: {}", with_cause(&error))),
         None => Err("cannot write a snapshot: see the server's log".to_owned()),
     };
@@ -51,16 +51,16 @@ pub(super) async fn answer(office: &AdminState, query: &str) -> AdminResponse {
             answer.with_header("last_zxid", zxid).with_header("snapshot_size", len)
         }
         Err(reason) => {
-            office.shared.count_admin(Counter::SnapshotErrors);
+            admin.shared.count_admin(Counter::SnapshotErrors);
             tracing::warn!("admin port: {reason}");
             commands::failure(COMMAND, StatusCode::INTERNAL_SERVER_ERROR, &reason)
         }
     }
 }
 
-fn is_rate_limited(office: &AdminState) -> bool {
-    let pause = Duration::from_micros(office.config.local.operators.copy_pause.into());
-    let mut last = office.last_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+fn is_rate_limited(admin: &AdminState) -> bool {
+    let pause = Duration::from_micros(admin.config.local.operators.copy_pause.into());
+    let mut last = admin.last_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
     let is_limited = last.is_some_and(|last| last.elapsed() < pause);
     if !is_limited {
         *last = Some(Instant::now());

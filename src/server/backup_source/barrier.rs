@@ -18,10 +18,10 @@ use crate::task::clock::Now;
 use crate::task::request_channel::RequestChannel;
 
 /// Serves requests on the replica's executor until it stops.
-pub async fn serve(roles: Rc<Roles>, desk: RequestChannel<(), Zxid>) {
+pub async fn serve(roles: Rc<Roles>, channel: RequestChannel<(), Zxid>) {
     loop {
-        let question = desk.next().await;
-        runtime::spawn(answer(Rc::clone(&roles), question.answer)).detach();
+        let request = channel.next().await;
+        runtime::spawn(answer(Rc::clone(&roles), request.reply)).detach();
     }
 }
 

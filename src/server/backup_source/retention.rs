@@ -58,7 +58,7 @@ impl Requests {
 pub async fn hold_log<D: Disk>(
     disk: D,
     log: Rc<ServerLog<D>>,
-    desk: RequestChannel<BackupPosition, ()>,
+    channel: RequestChannel<BackupPosition, ()>,
     bytes_max: u64,
 ) {
     let mut requests = Requests::default();
@@ -70,13 +70,13 @@ pub async fn hold_log<D: Disk>(
             }
             None
         };
-        let question = future::or(async { Some(desk.next().await) }, check).await;
+        let request = future::or(async { Some(channel.next().await) }, check).await;
         let free = disk.free_async(&log.log().options().dir).await;
         let now = Now::read().instant;
-        if let Some(question) = question {
-            requests.insert(question.asked, now);
+        if let Some(request) = request {
+            requests.insert(request.body, now);
             // The holds are set below, before any other task of this executor runs.
-            _ = question.answer.send(());
+            _ = request.reply.send(());
         }
         let free_bytes = if log.room() == LogRoom::Out { 0 } else { free.map_or(u64::MAX, |free| free.bytes) };
         log.set_holds(BackupHolds { positions: requests.unexpired(now), bytes_max: bytes_max.min(free_bytes) });

@@ -26,7 +26,7 @@ const MARKER: &str = "initialize";
 pub async fn take_marker<D: Disk>(
     disk: &D,
     config: &Config,
-    keeper: &MemberStore<D>,
+    store: &MemberStore<D>,
     epochs: Epochs,
 ) -> Result<Epochs, RunError> {
     let mut markers: Vec<PathBuf> =
@@ -39,7 +39,7 @@ pub async fn take_marker<D: Disk>(
     let is_founder = config.membership.is_some() && epochs.are_blank();
     let epochs = if is_founder { Epochs { origin: DataOrigin::Founder, ..epochs } } else { epochs };
     if is_founder {
-        keeper.save(epochs, false).await.map_err(|error| RunError::Fatal(with_cause(&error)))?;
+        store.save(epochs, false).await.map_err(|error| RunError::Fatal(with_cause(&error)))?;
         tracing::info!("found the initialize file: this member votes although it has no data");
     }
     for marker in markers {

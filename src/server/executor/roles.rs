@@ -21,7 +21,14 @@ use super::{ExecutorContext, ExecutorState, member};
 use crate::backup_source::barrier;
 use crate::error::RunError;
 use crate::executor::turn::Roles;
-use crate::executor::wiring::{RecoveredData, ReplicaEnds, ServeEnds};
+use crate::executor::wiring::{FrontendEnds, RecoveredData, ReplicaEnds};
+use crate::frontend::Frontend;
+use crate::frontend::connection::incoming::IncomingConnection;
+use crate::frontend::connection::shed;
+use crate::frontend::connection::tasks::{self, Connections};
+use crate::frontend::connection::tls::ClientTlsAcceptor;
+use crate::frontend::saturation;
+use crate::frontend::settings::FrontendSettings;
 use crate::host::Host;
 use crate::link::messages::ToLink;
 use crate::log::recovery::generation::RecoveryStats;
@@ -31,13 +38,6 @@ use crate::replica::housekeeping::Housekeeping;
 use crate::replica::log_port::LogPort;
 use crate::replica::member::MemberParts;
 use crate::replica::{Replica, ReplicaParts};
-use crate::serve::Frontend;
-use crate::serve::connection::incoming::IncomingConnection;
-use crate::serve::connection::shed;
-use crate::serve::connection::tasks::{self, Connections};
-use crate::serve::connection::tls::ClientTlsAcceptor;
-use crate::serve::saturation;
-use crate::serve::settings::ServeSettings;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 
@@ -49,19 +49,19 @@ impl<H: Host> ExecutorState<H> {
     pub(super) async fn start_roles(
         &mut self,
         loaded: RecoveredData,
-        serve: Option<ServeEnds>,
+        frontend: Option<FrontendEnds>,
         replica: Option<ReplicaEnds>,
-        relief: Rc<Notify>,
+        mailbox_room: Rc<Notify>,
     ) -> Result<(), RunError> {
         let RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost } = loaded;
         let tree = Rc::new(RefCell::new(own_tree(tree, replica.is_some()).await));
         let now = Now::read();
-        let ExecutorContext { config, layout, shared, serve_cores, .. } = self.common.clone();
-        let settings = ServeSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
+        let ExecutorContext { config, layout, shared, frontend_count, .. } = self.context.clone();
+        let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
         let result_buffer_bytes = settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max);
-        let settings = Rc::new(ServeSettings { result_buffer_bytes, ..settings });
+        let settings = Rc::new(FrontendSettings { result_buffer_bytes, ..settings });
         let replica = replica.map(|ends| {
-            let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.common.has_peers));
+            let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.context.has_peers));
             let log = LogPort::new(
                 ends.to_log,
                 log.map(|role| Rc::clone(&role.log) as _),
@@ -70,9 +70,9 @@ impl<H: Host> ExecutorState<H> {
             );
             let parts = ReplicaParts {
                 tree: Rc::clone(&tree),
-                applies: serve.is_none(),
+                applies: frontend.is_none(),
                 log: Rc::new(log),
-                serve: ends.to_serve,
+                frontends: ends.to_frontends,
                 shared: Arc::clone(&shared),
                 settings: settings.prep(),
                 force_sync: settings.config.local.storage.force_sync,
@@ -90,19 +90,26 @@ impl<H: Host> ExecutorState<H> {
         });
         let orders = replica.is_some();
         let mut sockets = None;
-        let frontend = serve.map(|ends| {
+        let frontend = frontend.map(|ends| {
             sockets = Some((ends.number, ends.hand_over, ends.take_over));
             let (tree, settings) = (Rc::clone(&tree), Rc::clone(&settings));
-            let mut frontend = Frontend::new((ends.number, serve_cores), settings, tree, ends.to_replica, shared);
+            let mut frontend = Frontend::new((ends.number, frontend_count), settings, tree, ends.to_replica, shared);
             frontend.requests = Rc::clone(&self.requests);
             (frontend, ends.from_replica)
         });
-        let roles = Roles::start(frontend, replica, self.links.clone(), relief);
+        let roles = Roles::start(frontend, replica, self.links.clone(), mailbox_room);
         self.roles = Some(Rc::clone(&roles));
         if orders {
-            let (desk, reloads) = (self.common.copies.snapshots.clone(), self.common.reloads.clone());
-            Housekeeping::<H>::start(&roles, settings, cost.records, desk, reloads, self.common.stop.clone());
-            runtime::spawn(barrier::serve(Rc::clone(&roles), self.common.copies.barriers.clone())).detach();
+            let (status_queries, reloads) = (self.context.backups.snapshots.clone(), self.context.reloads.clone());
+            Housekeeping::<H>::start(
+                &roles,
+                settings,
+                cost.records,
+                status_queries,
+                reloads,
+                self.context.stop.clone(),
+            );
+            runtime::spawn(barrier::serve(Rc::clone(&roles), self.context.backups.barriers.clone())).detach();
         }
         if let Some((number, hand_over, take_over)) = sockets {
             self.start_serving(&roles, number, hand_over, take_over).await?;
@@ -115,7 +122,7 @@ impl<H: Host> ExecutorState<H> {
 
     fn first_session(&self, now: Now) -> SessionId {
         let now_ms = now.wall.to_i64().unsigned_abs();
-        match &self.common.config.membership {
+        match &self.context.config.membership {
             Some(membership) => member::first_session(membership, now_ms),
             None => tree::session::first_session_id(STANDALONE_SID, now_ms),
         }
@@ -127,9 +134,9 @@ impl<H: Host> ExecutorState<H> {
         committed: Option<Arc<EnsembleConfig>>,
         links: Outlet<ToLink>,
     ) -> Option<MemberParts> {
-        let config = &self.common.config;
+        let config = &self.context.config;
         let membership = config.membership.as_ref()?;
-        Some(member::parts::<H>(config, membership, &self.paths, epochs, committed, links, self.common.stop.clone()))
+        Some(member::parts::<H>(config, membership, &self.paths, epochs, committed, links, self.context.stop.clone()))
     }
 
     /// Starts accepting connections, from the listening socket or from the frontend that owns it.
@@ -141,30 +148,30 @@ impl<H: Host> ExecutorState<H> {
         take_over: Option<Inlet<IncomingConnection>>,
     ) -> Result<(), RunError> {
         let pool = Pool::new();
-        let listener = if take_over.is_none() { Some(tasks::listen(&self.common.config, &pool).await?) } else { None };
+        let listener = if take_over.is_none() { Some(tasks::listen(&self.context.config, &pool).await?) } else { None };
         runtime::spawn(tasks::step_long_answers(Rc::clone(roles))).detach();
         runtime::spawn(tasks::flush_rest(Rc::clone(roles))).detach();
         runtime::spawn(tasks::check_connections(Rc::clone(roles))).detach();
         runtime::spawn(tasks::time_out_status_queries(Rc::clone(roles))).detach();
         runtime::spawn(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
-        runtime::spawn(tasks::apply_reloads(Rc::clone(roles), self.common.reloads.clone())).detach();
+        runtime::spawn(tasks::apply_reloads(Rc::clone(roles), self.context.reloads.clone())).detach();
         runtime::spawn(shed::serve_orders(Rc::clone(roles))).detach();
         runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles), H::cpus())).detach();
-        let tls = self.common.config.local.tls.clone().zip(self.common.certificates.clone());
-        let greeter = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
-        let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.common.shared), number, pool, greeter);
+        let tls = self.context.config.local.tls.clone().zip(self.context.certificates.clone());
+        let acceptor = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
+        let connections = Connections::new(Rc::clone(roles), Arc::clone(&self.context.shared), number, pool, acceptor);
         let connections = Rc::new(connections);
-        let timeout_ms = i64::from(self.common.config.local.sessionless_timeout_ms);
+        let timeout_ms = i64::from(self.context.config.local.sessionless_timeout_ms);
         runtime::spawn(Rc::clone(&connections).expire_handshakes(timeout_ms)).detach();
         if let Some(inlet) = take_over {
             runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
         }
         if let Some(listener) = listener {
-            runtime::spawn(tasks::serve_status_queries(Rc::clone(roles), self.common.desk.clone())).detach();
-            runtime::spawn(tasks::serve_node_queries(Rc::clone(roles), self.common.views.clone())).detach();
+            runtime::spawn(tasks::serve_status_queries(Rc::clone(roles), self.context.status_queries.clone())).detach();
+            runtime::spawn(tasks::serve_node_queries(Rc::clone(roles), self.context.node_queries.clone())).detach();
             roles.frontend().open();
             self.accepting = Some(runtime::spawn(connections.accept(listener, hand_over)));
-            if let Some(greeting) = self.common.greeting.take() {
+            if let Some(greeting) = self.context.greeting.take() {
                 // Print on a separate thread, because a blocked standard output must not stall the executor.
                 drop(ThreadPool::serial("greeting").spawn(move || outln!("{greeting}")));
             }

@@ -82,7 +82,7 @@ impl Drop for HandshakeGuard<'_> {
 struct ConnectionCounts {
     per_address: HashMap<IpAddr, u32>,
     /// The number of connections per frontend, including those still being handed to it.
-    per_core: Vec<usize>,
+    per_frontend: Vec<usize>,
     total: usize,
 }
 
@@ -105,8 +105,8 @@ pub struct ConnectionLimits {
 }
 
 impl Shared {
-    /// Creates the state for a server with `serve_cores` frontends.
-    pub fn new(serve_cores: usize, trace_mask: i64) -> Shared {
+    /// Creates the state for a server with `frontend_count` frontends.
+    pub fn new(frontend_count: usize, trace_mask: i64) -> Shared {
         Shared {
             log_is_behind: AtomicBool::new(false),
             log_room: AtomicU8::new(LogRoom::Free as u8),
@@ -116,7 +116,7 @@ impl Shared {
             held_bytes: AtomicUsize::new(0),
             counts: Mutex::new(ConnectionCounts {
                 per_address: HashMap::new(),
-                per_core: vec![0; serve_cores],
+                per_frontend: vec![0; frontend_count],
                 total: 0,
             }),
             scrubbing: Scrubbing::default(),
@@ -127,7 +127,7 @@ impl Shared {
             superseded_config: AtomicU64::new(0),
             is_damaged: AtomicBool::new(false),
             digest_difference: AtomicU64::new(0),
-            shedding: Shedding::new(serve_cores),
+            shedding: Shedding::new(frontend_count),
         }
     }
 
@@ -255,16 +255,17 @@ impl Shared {
 
     /// Assigns a new connection to the frontend that has the fewest, and returns that frontend.
     pub fn assign(&self) -> u16 {
-        let per_core = &mut self.counts().per_core;
-        let fewest =
-            (0..per_core.len()).min_by_key(|&core| per_core[core]).expect("there is at least one serving core");
-        per_core[fewest] += 1;
+        let per_frontend = &mut self.counts().per_frontend;
+        let fewest = (0..per_frontend.len())
+            .min_by_key(|&frontend| per_frontend[frontend])
+            .expect("there is at least one serving core");
+        per_frontend[fewest] += 1;
         u16::try_from(fewest).expect("a machine has fewer than 65536 CPUs")
     }
 
     /// Reverses [`assign`](Shared::assign) for a connection that was closed or rejected.
-    pub fn unassign(&self, core: u16) {
-        self.counts().per_core[usize::from(core)] -= 1;
+    pub fn unassign(&self, frontend: u16) {
+        self.counts().per_frontend[usize::from(frontend)] -= 1;
     }
 
     /// Counts a new connection from `address`.

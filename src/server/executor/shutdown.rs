@@ -37,7 +37,7 @@ impl<H: Host> ExecutorState<H> {
             StopReason::Signal(name) => name,
             StopReason::Restored => "restore",
         };
-        let drain_max = self.common.config.local.request_throttle.shutdown_timeout_ms;
+        let drain_max = self.context.config.local.request_throttle.shutdown_timeout_ms;
         let drain_max = Duration::from_millis(drain_max.into());
         if let Some(roles) = self.roles.as_ref().filter(|roles| roles.has_replica()) {
             self.end_replica(roles, signal, drain_max).await?;
@@ -130,7 +130,7 @@ impl<H: Host> ExecutorState<H> {
     }
 
     fn check_fatal(&self) -> Result<(), RunError> {
-        match self.common.stop.reason() {
+        match self.context.stop.reason() {
             Some(StopReason::Fatal(reason)) => Err(RunError::Fatal(reason)),
             _ => Ok(()),
         }

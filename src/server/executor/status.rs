@@ -11,7 +11,7 @@ impl<H: Host> ExecutorState<H> {
     /// Spawns the task that answers thread dump requests for this executor's roles.
     pub(super) fn serve_thread_dumps(&self, place: DumpEntry) {
         let roles = self.roles.clone();
-        let log = self.log.as_ref().map(|life| Rc::clone(&life.log));
+        let log = self.log.as_ref().map(|role| Rc::clone(&role.log));
         let links = self.links.clone();
         let say = move || {
             let mut parts = Vec::new();

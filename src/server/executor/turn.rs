@@ -23,13 +23,13 @@ use futures_lite::future;
 use runtime::sleep;
 
 use super::wiring::ReplicaInlets;
+use crate::frontend::Frontend;
 use crate::link::links::Links;
 use crate::link::messages::FromLink;
 use crate::mailbox::Inlet;
-use crate::mailbox::messages::{FromLog, ToReplica, ToServe};
+use crate::mailbox::messages::{FromLog, ToFrontend, ToReplica};
 use crate::metrics::{Counter, Latency, Summary};
 use crate::replica::Replica;
-use crate::serve::Frontend;
 use crate::task::clock::Now;
 use crate::task::notify::Notify;
 use crate::task::work::Slice;
@@ -41,8 +41,8 @@ pub struct Roles {
     frontend: Option<RefCell<Frontend>>,
     replica: Option<RefCell<Replica>>,
     /// The mailboxes between serve and the replica, if both are on this executor.
-    from_serve: Option<Inlet<ToReplica>>,
-    from_replica: Option<Inlet<ToServe>>,
+    from_frontend: Option<Inlet<ToReplica>>,
+    from_replica: Option<Inlet<ToFrontend>>,
     links: Option<Rc<Links>>,
     /// One per frontend on another executor. Notified when the replica can take that frontend's messages again.
     has_room: RefCell<Vec<Rc<Notify>>>,
@@ -53,24 +53,24 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Takes this executor's roles with their inboxes, and spawns the tasks that receive from other executors. `relief`
+    /// Takes this executor's roles with their inboxes, and spawns the tasks that receive from other executors. `mailbox_room`
     /// is notified when a full mailbox has room again.
     pub fn start(
-        serve: Option<(Frontend, Inlet<ToServe>)>,
+        serve: Option<(Frontend, Inlet<ToFrontend>)>,
         replica: Option<(Replica, ReplicaInlets)>,
         links: Option<Rc<Links>>,
-        relief: Rc<Notify>,
+        mailbox_room: Rc<Notify>,
     ) -> Rc<Roles> {
         let (frontend, from_replica) = serve.unzip();
         let (replica, inlets) = replica.unzip();
         let (near_replica, far_replica) = from_replica.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
-        let (log, from_link, from_serve) =
-            inlets.map_or((None, None, Vec::new()), |inlets| (Some(inlets.log), inlets.link, inlets.serve));
-        let (near_serve, far_serve) = from_serve.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
+        let (log, from_link, from_frontend) =
+            inlets.map_or((None, None, Vec::new()), |inlets| (Some(inlets.log), inlets.link, inlets.frontends));
+        let (near_frontend, far_frontends) = from_frontend.into_iter().partition::<Vec<_>, _>(Inlet::is_near);
         let roles = Rc::new(Roles {
             frontend: frontend.map(RefCell::new),
             replica: replica.map(RefCell::new),
-            from_serve: near_serve.into_iter().next(),
+            from_frontend: near_frontend.into_iter().next(),
             from_replica: near_replica.into_iter().next(),
             links,
             has_room: RefCell::default(),
@@ -79,13 +79,13 @@ impl Roles {
             times: TurnTimes::default(),
         });
         runtime::spawn(Rc::clone(&roles.gate).start_rounds()).detach();
-        runtime::spawn(Rc::clone(&roles).resume_after_backpressure(relief)).detach();
+        runtime::spawn(Rc::clone(&roles).resume_after_backpressure(mailbox_room)).detach();
         if let Some(log) = log {
             runtime::spawn(Rc::clone(&roles).receive_from_log(log)).detach();
             runtime::spawn(Rc::clone(&roles).work_off_backlog()).detach();
         }
-        for inlet in far_serve {
-            runtime::spawn(Rc::clone(&roles).receive_from_far_serve(inlet)).detach();
+        for inlet in far_frontends {
+            runtime::spawn(Rc::clone(&roles).receive_from_far_frontend(inlet)).detach();
         }
         for inlet in far_replica {
             runtime::spawn(Rc::clone(&roles).receive_from_far_replica(inlet)).detach();
@@ -190,7 +190,7 @@ impl Roles {
     }
 
     fn deliver_messages(&self, now: Now) {
-        while self.drain_to_replica(now) | self.drain_to_serve(now) {}
+        while self.drain_to_replica(now) | self.drain_to_frontend(now) {}
         if let Some(frontend) = &self.frontend {
             frontend.borrow_mut().end_turn();
         }
@@ -199,7 +199,7 @@ impl Roles {
             replica.dispatch(now);
             let has_room = self.has_room.borrow();
             if !has_room.is_empty() && !replica.is_congested() {
-                has_room.iter().for_each(|core| core.notify());
+                has_room.iter().for_each(|waiting| waiting.notify());
             }
         }
         if let Some(links) = &self.links {
@@ -209,13 +209,13 @@ impl Roles {
 
     /// Lets the replica handle the messages of the local serve role. Returns `false` if there were none.
     fn drain_to_replica(&self, now: Now) -> bool {
-        let Some(messages) = self.from_serve.as_ref().and_then(Inlet::drain) else { return false };
+        let Some(messages) = self.from_frontend.as_ref().and_then(Inlet::drain) else { return false };
         handle_all(&mut self.replica(), messages, now);
         true
     }
 
     /// Lets the serve role handle the messages of the local replica. Returns `false` if there were none.
-    fn drain_to_serve(&self, now: Now) -> bool {
+    fn drain_to_frontend(&self, now: Now) -> bool {
         let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else { return false };
         let applied = self.frontend().take(messages, now);
         if let (Some(upto), Some(replica)) = (applied, &self.replica) {
@@ -286,7 +286,7 @@ impl Roles {
     ///
     /// This is not a client task. It carries the requests and session heartbeats of a whole frontend, which would
     /// otherwise get the share of one local client.
-    async fn receive_from_far_serve(self: Rc<Self>, inlet: Inlet<ToReplica>) {
+    async fn receive_from_far_frontend(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let has_room = Rc::new(Notify::default());
         self.has_room.borrow_mut().push(Rc::clone(&has_room));
         let mut yielded_at = Duration::ZERO;
@@ -305,7 +305,7 @@ impl Roles {
     }
 
     /// Receives from a replica on another executor.
-    async fn receive_from_far_replica(self: Rc<Self>, inlet: Inlet<ToServe>) {
+    async fn receive_from_far_replica(self: Rc<Self>, inlet: Inlet<ToFrontend>) {
         let mut yielded_at = Duration::ZERO;
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
@@ -316,9 +316,9 @@ impl Roles {
     }
 
     /// Resumes work that was held back by a full mailbox.
-    async fn resume_after_backpressure(self: Rc<Self>, relief: Rc<Notify>) {
+    async fn resume_after_backpressure(self: Rc<Self>, mailbox_room: Rc<Notify>) {
         loop {
-            relief.wait().await;
+            mailbox_room.wait().await;
             self.settle(Now::read());
         }
     }

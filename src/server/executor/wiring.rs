@@ -14,21 +14,21 @@ use tuning::{Plan, Role};
 use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
+use crate::frontend::connection::incoming::IncomingConnection;
 use crate::link::messages::{FromLink, ToLink};
 use crate::log::recovery::generation::RecoveryStats;
-use crate::mailbox::messages::{FromLog, ToLog, ToReplica, ToServe};
+use crate::mailbox::messages::{FromLog, ToFrontend, ToLog, ToReplica};
 use crate::mailbox::{Inlet, MailboxEnds, Outlet, Weigh};
-use crate::serve::connection::incoming::IncomingConnection;
 use crate::task::notify::Notify;
 
 /// One executor's unconnected mailbox ends, and the channel on which it receives its tree.
 #[derive(Default)]
 pub struct Wiring {
     /// The index of the frontend on this executor.
-    serve: Option<u16>,
+    frontend: Option<u16>,
     /// One per frontend.
     to_replica: Vec<MailboxEnds<ToReplica>>,
-    to_serve: Vec<MailboxEnds<ToServe>>,
+    to_frontends: Vec<MailboxEnds<ToFrontend>>,
     /// Carry accepted sockets from the listening core to the others.
     accepted: Vec<MailboxEnds<IncomingConnection>>,
     to_log: Vec<MailboxEnds<ToLog>>,
@@ -63,7 +63,7 @@ pub struct RecoveredData {
 /// The connected mailboxes of one executor, by role. `None` for roles on other executors.
 pub struct Wired {
     /// The frontend.
-    pub serve: Option<ServeEnds>,
+    pub frontend: Option<FrontendEnds>,
     /// The replica.
     pub replica: Option<ReplicaEnds>,
     /// The log.
@@ -77,13 +77,13 @@ pub struct Wired {
 }
 
 /// The mailboxes of a frontend.
-pub struct ServeEnds {
+pub struct FrontendEnds {
     /// The core's index.
     pub number: u16,
     /// To the replica.
     pub to_replica: Outlet<ToReplica>,
     /// From the replica.
-    pub from_replica: Inlet<ToServe>,
+    pub from_replica: Inlet<ToFrontend>,
     /// On the listening core: passes accepted sockets to the other cores, in index order.
     pub hand_over: Vec<Outlet<IncomingConnection>>,
     /// On the other cores: receives accepted sockets.
@@ -93,7 +93,7 @@ pub struct ServeEnds {
 /// The mailboxes of the replica.
 pub struct ReplicaEnds {
     /// To the frontends, in index order.
-    pub to_serve: Vec<Outlet<ToServe>>,
+    pub to_frontends: Vec<Outlet<ToFrontend>>,
     /// To the log.
     pub to_log: Outlet<ToLog>,
     /// To the link. `None` on a standalone server.
@@ -105,7 +105,7 @@ pub struct ReplicaEnds {
 /// The incoming mailboxes of the replica.
 pub struct ReplicaInlets {
     /// From the frontends, in index order.
-    pub serve: Vec<Inlet<ToReplica>>,
+    pub frontends: Vec<Inlet<ToReplica>>,
     /// From the log.
     pub log: Inlet<FromLog>,
     /// From the link. `None` on a standalone server.
@@ -129,7 +129,7 @@ pub struct LinkEnds {
     /// Connection events and received bytes for the replica.
     pub to_replica: Outlet<FromLink>,
     /// Notified when the mailbox to the replica has room again.
-    pub relief: Rc<Notify>,
+    pub mailbox_room: Rc<Notify>,
 }
 
 /// The mailboxes that connect the link's executor to the heartbeat thread.
@@ -155,14 +155,14 @@ pub fn wire_heartbeat(plan: &Plan, all: &mut [Wiring]) -> Option<Wiring> {
 pub fn wire(plan: &Plan) -> Vec<Wiring> {
     let holder = |role| plan.holders(role).next().expect("the plan holds every role");
     let (replica, log) = (holder(Role::Replica), holder(Role::Log));
-    let serve: Vec<usize> = plan.holders(Role::Serve).collect();
+    let frontends: Vec<usize> = plan.holders(Role::Serve).collect();
     let mut all: Vec<Wiring> = plan.executors.iter().map(|_| Wiring::default()).collect();
-    for (number, &at) in serve.iter().enumerate() {
-        all[at].serve = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
+    for (number, &at) in frontends.iter().enumerate() {
+        all[at].frontend = Some(u16::try_from(number).expect("a machine has fewer than 65536 CPUs"));
         join(&mut all, at, replica, |wiring| &mut wiring.to_replica);
-        join(&mut all, replica, at, |wiring| &mut wiring.to_serve);
+        join(&mut all, replica, at, |wiring| &mut wiring.to_frontends);
         if number > 0 {
-            join(&mut all, serve[0], at, |wiring| &mut wiring.accepted);
+            join(&mut all, frontends[0], at, |wiring| &mut wiring.accepted);
         }
     }
     join(&mut all, replica, log, |wiring| &mut wiring.to_log);
@@ -172,7 +172,7 @@ pub fn wire(plan: &Plan) -> Vec<Wiring> {
         join(&mut all, link, replica, |wiring| &mut wiring.from_link);
     }
     for at in 0..all.len() {
-        if at == replica || all[at].serve.is_some() {
+        if at == replica || all[at].frontend.is_some() {
             let (delivery, loaded) = oneshot::channel();
             all[at].loaded = Some(loaded);
             all[log].deliveries.push(delivery);
@@ -193,10 +193,13 @@ fn join<T: Send>(all: &mut [Wiring], from: usize, to: usize, kind: fn(&mut Wirin
 }
 
 /// Connects the mailboxes of one kind.
-async fn connect<T: Send + Weigh>(all: Vec<MailboxEnds<T>>, relief: &Rc<Notify>) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
+async fn connect<T: Send + Weigh>(
+    all: Vec<MailboxEnds<T>>,
+    mailbox_room: &Rc<Notify>,
+) -> (Vec<Outlet<T>>, Vec<Inlet<T>>) {
     let (mut outlets, mut inlets) = (Vec::new(), Vec::new());
     for ends in all {
-        let (outlet, inlet) = ends.connect(relief).await;
+        let (outlet, inlet) = ends.connect(mailbox_room).await;
         outlets.extend(outlet);
         inlets.extend(inlet);
     }
@@ -204,38 +207,38 @@ async fn connect<T: Send + Weigh>(all: Vec<MailboxEnds<T>>, relief: &Rc<Notify>)
 }
 
 impl Wiring {
-    /// Connects all mailboxes. Must be called on the executor's thread. `relief` is notified when a full mailbox has
+    /// Connects all mailboxes. Must be called on the executor's thread. `mailbox_room` is notified when a full mailbox has
     /// room again; the link has its own.
-    pub async fn connect(self, relief: &Rc<Notify>) -> Wired {
-        let link_relief = Rc::new(Notify::default());
-        let (mut to_replica, from_serve) = connect(self.to_replica, relief).await;
-        let (to_serve, mut from_replica) = connect(self.to_serve, relief).await;
-        let (hand_over, mut take_over) = connect(self.accepted, relief).await;
-        let (mut to_log, mut entries) = connect(self.to_log, relief).await;
-        let (mut reports, mut from_log) = connect(self.from_log, relief).await;
-        let (mut to_link, mut orders) = connect(self.to_link, relief).await;
-        let (mut from_peers, mut from_link) = connect(self.from_link, &link_relief).await;
-        let (mut to_thread, _) = connect(self.to_heartbeat, &link_relief).await;
-        let (_, mut from_thread) = connect(self.from_heartbeat, &link_relief).await;
+    pub async fn connect(self, mailbox_room: &Rc<Notify>) -> Wired {
+        let link_room = Rc::new(Notify::default());
+        let (mut to_replica, from_frontend) = connect(self.to_replica, mailbox_room).await;
+        let (to_frontends, mut from_replica) = connect(self.to_frontends, mailbox_room).await;
+        let (hand_over, mut take_over) = connect(self.accepted, mailbox_room).await;
+        let (mut to_log, mut entries) = connect(self.to_log, mailbox_room).await;
+        let (mut reports, mut from_log) = connect(self.from_log, mailbox_room).await;
+        let (mut to_link, mut orders) = connect(self.to_link, mailbox_room).await;
+        let (mut from_peers, mut from_link) = connect(self.from_link, &link_room).await;
+        let (mut to_thread, _) = connect(self.to_heartbeat, &link_room).await;
+        let (_, mut from_thread) = connect(self.from_heartbeat, &link_room).await;
         let heartbeat = to_thread.pop().zip(from_thread.pop());
-        let serve = self.serve.zip(to_replica.pop()).zip(from_replica.pop());
+        let frontend = self.frontend.zip(to_replica.pop()).zip(from_replica.pop());
         let log = entries.pop().zip(reports.pop());
         let link = orders.pop().zip(from_peers.pop());
         Wired {
-            serve: serve.map(|((number, to_replica), from_replica)| {
+            frontend: frontend.map(|((number, to_replica), from_replica)| {
                 let take_over = take_over.pop();
-                ServeEnds { number, to_replica, from_replica, hand_over, take_over }
+                FrontendEnds { number, to_replica, from_replica, hand_over, take_over }
             }),
             replica: to_log.pop().zip(from_log.pop()).map(|(to_log, log)| {
-                let inlets = ReplicaInlets { serve: from_serve, log, link: from_link.pop() };
-                ReplicaEnds { to_serve, to_log, to_link: to_link.pop(), inlets }
+                let inlets = ReplicaInlets { frontends: from_frontend, log, link: from_link.pop() };
+                ReplicaEnds { to_frontends, to_log, to_link: to_link.pop(), inlets }
             }),
             log: log.map(|(from_replica, to_replica)| LogEnds {
                 from_replica,
                 to_replica,
                 deliveries: self.deliveries,
             }),
-            link: link.map(|(from_replica, to_replica)| LinkEnds { from_replica, to_replica, relief: link_relief }),
+            link: link.map(|(from_replica, to_replica)| LinkEnds { from_replica, to_replica, mailbox_room: link_room }),
             heartbeat: heartbeat.map(|(to_thread, from_thread)| HeartbeatEnds { to_thread, from_thread }),
             loaded: self.loaded,
         }
@@ -268,18 +271,18 @@ mod tests {
             if inlet.is_near() { name.to_owned() } else { name.to_uppercase() }
         }
         let mut roles = Vec::new();
-        if let Some(ends) = &wired.serve {
+        if let Some(ends) = &wired.frontend {
             let number = ends.number;
             let accepts = if ends.take_over.is_some() { "takes over" } else { "accepts" };
             let hands_over = ends.hand_over.len();
             roles.push(format!("serve {number} < {}, {accepts}, {hands_over}", from("replica", &ends.from_replica)));
         }
         if let Some(ends) = &wired.replica {
-            assert_eq!(ends.to_serve.len(), ends.inlets.serve.len());
+            assert_eq!(ends.to_frontends.len(), ends.inlets.frontends.len());
             assert_eq!(ends.to_link.is_some(), ends.inlets.link.is_some());
-            let serve = ends.inlets.serve.iter().map(|inlet| from("serve", inlet));
+            let frontend = ends.inlets.frontends.iter().map(|inlet| from("serve", inlet));
             let others = [from("log", &ends.inlets.log)].into_iter();
-            let heard = serve.chain(others).chain(ends.inlets.link.iter().map(|inlet| from("link", inlet)));
+            let heard = frontend.chain(others).chain(ends.inlets.link.iter().map(|inlet| from("link", inlet)));
             roles.push(format!("replica < {}", heard.collect::<Vec<_>>().join(" ")));
         }
         if let Some(ends) = &wired.log {

@@ -74,7 +74,7 @@ impl Links {
         while let Some(messages) = inlet.receive().await {
             // Wait only once, so that quorum traffic that refills the mailbox cannot starve the election port.
             if self.to_replica.is_full() {
-                self.relay_relief.wait().await;
+                self.relay_room.wait().await;
             }
             messages.into_iter().for_each(|message| self.to_replica.post(message));
             self.to_replica.dispatch();

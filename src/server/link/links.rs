@@ -62,9 +62,9 @@ pub struct Links {
     /// Notified when the addresses of the members may have changed.
     pub(super) names_outdated: Notify,
     /// Notified when the mailbox to the replica has room again.
-    relief: Rc<Notify>,
-    /// Passes `relief` on to the task that relays the heartbeat thread's messages.
-    pub(super) relay_relief: Notify,
+    mailbox_room: Rc<Notify>,
+    /// Passes `mailbox_room` on to the task that relays the heartbeat thread's messages.
+    pub(super) relay_room: Notify,
     pub(super) stop: Stop,
     pub(super) names: Resolver,
     pub(super) pool: Rc<Pool>,
@@ -127,7 +127,7 @@ impl Links {
     /// Creates the link role, without connections or listening ports. A port that cannot be bound later stops the
     /// server through `stop`.
     pub fn new(settings: LinkSettings, ends: LinkEnds, stop: Stop) -> Links {
-        let LinkEnds { from_replica, to_replica, relief } = ends;
+        let LinkEnds { from_replica, to_replica, mailbox_room } = ends;
         Links {
             ports: RefCell::new(Port::all(&settings)),
             names: Resolver::new(settings.names.clone()),
@@ -138,8 +138,8 @@ impl Links {
             heartbeat: RefCell::default(),
             has_heartbeat: Notify::default(),
             names_outdated: Notify::default(),
-            relief,
-            relay_relief: Notify::default(),
+            mailbox_room,
+            relay_room: Notify::default(),
             stop,
             pool: Pool::new(),
             blocks: Blocks::new(),
@@ -241,8 +241,8 @@ impl Links {
     /// Resumes reading when the mailbox to the replica has room again.
     async fn resume_reads(self: Rc<Self>) {
         loop {
-            self.relief.wait().await;
-            self.relay_relief.notify();
+            self.mailbox_room.wait().await;
+            self.relay_room.notify();
             for state in self.sockets.borrow().values() {
                 if let SocketState::Open(socket) = state {
                     socket.resume_reading();

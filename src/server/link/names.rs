@@ -134,7 +134,7 @@ struct Remembered<T> {
     /// Since when lookups have been running without any result.
     running_since: Option<Instant>,
     /// When the last lookup began.
-    asked_at: Option<Instant>,
+    requested_at: Option<Instant>,
     /// Whether it is, or was, the host of a member.
     is_member: bool,
 }
@@ -149,7 +149,7 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         let usable = |known: Remembered<T>| known.answer.filter(|_| purpose == Purpose::Connect || !known.is_withdrawn);
         let known = self.remembered(name);
         let waited = known.running_since.map_or(Duration::ZERO, runtime::since);
-        let is_old = known.asked_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
+        let is_old = known.requested_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
         let patience = if purpose == Purpose::Check && is_old { CHECK_PATIENCE } else { PATIENCE };
         if usable(known).is_none() {
             return self.start(pool, name).await;
@@ -166,7 +166,7 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         let ((sender, answer), owned) = (oneshot::channel(), name.to_owned());
         let now = runtime::now();
         self.update(name, |known| {
-            (known.running_since, known.asked_at) = (known.running_since.or(Some(now)), Some(now))
+            (known.running_since, known.requested_at) = (known.running_since.or(Some(now)), Some(now))
         });
         let this = Arc::clone(self);
         let started = pool.spawn(move || {

@@ -61,7 +61,7 @@ fn loopback() -> LinkSettings {
 impl Member {
     fn of(settings: LinkSettings) -> Member {
         let ((_, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
-        let (ends, stop) = (LinkEnds { from_replica, to_replica, relief: Rc::default() }, Stop::default());
+        let (ends, stop) = (LinkEnds { from_replica, to_replica, mailbox_room: Rc::default() }, Stop::default());
         let links = Rc::new(Links::new(settings, ends, stop.clone()));
         links.take([ToLink::Listen].into_iter());
         Member { links, inlet, heard: VecDeque::new(), stop }
@@ -528,10 +528,11 @@ fn a_slow_replica_on_another_executor_loses_no_bytes() {
     let ((to_link, from_replica), (to_replica, from_link)) =
         (MailboxEnds::<ToLink>::between_executors(), MailboxEnds::<FromLink>::between_executors());
     let link = on_thread(move || async move {
-        let relief = Rc::new(Notify::default());
-        let from_replica = from_replica.connect(&relief).await.1.expect("it hears");
-        let to_replica = to_replica.connect(&relief).await.0.expect("it posts");
-        let links = Rc::new(Links::new(loopback(), LinkEnds { from_replica, to_replica, relief }, Stop::default()));
+        let mailbox_room = Rc::new(Notify::default());
+        let from_replica = from_replica.connect(&mailbox_room).await.1.expect("it hears");
+        let to_replica = to_replica.connect(&mailbox_room).await.0.expect("it posts");
+        let links =
+            Rc::new(Links::new(loopback(), LinkEnds { from_replica, to_replica, mailbox_room }, Stop::default()));
         links.spawn();
         while links.listening().len() < 2 {
             sleep(Duration::from_millis(1)).await;

@@ -53,8 +53,8 @@ impl Links {
             let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())
         });
-        let asked = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
-        with_handshake_timeout(asked).await.map_err(|reason| match &*reason {
+        let requested = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
+        with_handshake_timeout(requested).await.map_err(|reason| match &*reason {
             HANDSHAKE_TIMED_OUT => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
             _ => reason,
         })

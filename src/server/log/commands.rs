@@ -23,48 +23,48 @@ where
     /// # Errors
     /// The server cannot continue.
     pub(super) async fn execute(&self, order: ToLog) -> Result<(), MemberStoreError> {
-        let keeper = &self.keeper;
+        let store = &self.store;
         match order {
             ToLog::Save { epochs, adopt } => {
                 self.sync_and_report().await?;
-                let snapshot_dir = keeper.save(epochs, adopt).await?;
+                let snapshot_dir = store.save(epochs, adopt).await?;
                 if snapshot_dir.is_some() {
-                    let keeper = Rc::clone(keeper);
-                    runtime::spawn(async move { keeper.remove_stale().await }).detach();
+                    let store = Rc::clone(store);
+                    runtime::spawn(async move { store.remove_stale().await }).detach();
                 }
                 self.report(FromLog::Saved { snapshot_dir });
             }
             ToLog::SaveMembers { list, is_required } => self.save_members(&list, is_required).await?,
             ToLog::Truncate { last, reload } => {
                 self.sync_and_report().await?;
-                let cut = keeper.truncate(last, reload).await?;
+                let cut = store.truncate(last, reload).await?;
                 let (kept, tree) = cut.map(|cut| (cut.kept, cut.tree)).unzip();
                 self.report(FromLog::Truncated { kept, tree: tree.flatten() });
             }
             ToLog::BeginState { zxid } => {
                 self.sync_and_report().await?;
-                keeper.begin_state(zxid).await?;
+                store.begin_state(zxid).await?;
             }
-            ToLog::State(bytes) => keeper.add_state(&bytes).await,
+            ToLog::State(bytes) => store.add_state(&bytes).await,
             ToLog::EndState { metadata } => {
                 self.sync_and_report().await?;
-                let is_ready = keeper.end_state(&metadata).await?;
+                let is_ready = store.end_state(&metadata).await?;
                 self.report(FromLog::StateReady { is_ready });
             }
             ToLog::Reload => {
                 self.sync_and_report().await?;
-                let tree = Box::new(keeper.reload().await?);
+                let tree = Box::new(store.reload().await?);
                 self.report(FromLog::Reloaded { tree });
             }
-            ToLog::Damaged => keeper.mark_damaged(),
+            ToLog::Damaged => store.mark_damaged(),
             ToLog::Locate { link, zxid } => {
                 let this = self.clone();
-                let locate = async move { FromLog::Located { link, located: this.keeper.locate(zxid).await } };
+                let locate = async move { FromLog::Located { link, located: this.store.locate(zxid).await } };
                 self.report_when_done(locate);
             }
             ToLog::Read { link, after, upto } => {
                 let this = self.clone();
-                let read = async move { FromLog::Read { link, entries: this.keeper.read(link, after, upto).await } };
+                let read = async move { FromLog::Read { link, entries: this.store.read(link, after, upto).await } };
                 self.report_when_done(read);
             }
             ToLog::Entry { .. } | ToLog::Entries(_) | ToLog::PurgeBefore(_) | ToLog::End => {
@@ -77,8 +77,8 @@ where
     /// Stores the committed member list. A full disk delays a required save, and skips any other.
     async fn save_members(&self, list: &Arc<EnsembleConfig>, is_required: bool) -> Result<(), MemberStoreError> {
         let mut is_logged = false;
-        while let Err(source) = self.keeper.save_members(list).await {
-            let path = self.keeper.paths().committed_members();
+        while let Err(source) = self.store.save_members(list).await {
+            let path = self.store.paths().committed_members();
             if !matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
                 return Err(MemberStoreError::Members { path, source });
             }

@@ -142,7 +142,7 @@ where
         let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
         let (tree, log, cost, logged_members) = generation::read(&disk, &paths, &recipe).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
-        let keeper = MemberStore {
+        let store = MemberStore {
             disk,
             paths: RefCell::new(paths),
             options: recipe,
@@ -159,7 +159,7 @@ where
             removing: Mutex::default(),
             readers: Readers::default(),
         };
-        Ok((keeper, tree, cost))
+        Ok((store, tree, cost))
     }
 
     /// Returns the log. The underlying log is replaced when a state is staged, adopted or reloaded.

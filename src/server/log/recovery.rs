@@ -90,17 +90,18 @@ pub async fn inspect(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
     refuse_foreign_data(config, &paths)?;
     let disk = OsDisk::new();
-    let dir_check::DirCheck { paths, misfit, .. } = dir_check::check(&disk, config, &paths).await?;
-    match misfit.filter(|misfit| !(has_lost_segments(&disk, misfit, &paths) && damage::can_heal(&disk, config, &paths)))
+    let dir_check::DirCheck { paths, mismatch, .. } = dir_check::check(&disk, config, &paths).await?;
+    match mismatch
+        .filter(|mismatch| !(has_lost_segments(&disk, mismatch, &paths) && damage::can_heal(&disk, config, &paths)))
     {
-        Some(misfit) => Err(RunError::DataDirectory(DirAdvice { config, paths: &paths }.on(&misfit).into())),
+        Some(mismatch) => Err(RunError::DataDirectory(DirAdvice { config, paths: &paths }.on(&mismatch).into())),
         None => Ok(()),
     }
 }
 
 /// Returns whether only the log's files are missing. Its directory would be missing too if its disk were not mounted.
-fn has_lost_segments(disk: &impl Disk, misfit: &DirMismatch, paths: &DataPaths) -> bool {
-    *misfit == DirMismatch::LogGone && disk.is_dir(&paths.log())
+fn has_lost_segments(disk: &impl Disk, mismatch: &DirMismatch, paths: &DataPaths) -> bool {
+    *mismatch == DirMismatch::LogGone && disk.is_dir(&paths.log())
 }
 
 /// Examines the directories, and fails if they do not belong together.
@@ -110,9 +111,9 @@ async fn check_directories<D: Disk>(
     paths: &DataPaths,
 ) -> Result<dir_check::DirCheck<D>, RunError> {
     let finding = dir_check::check(disk, config, paths).await?;
-    match &finding.misfit {
+    match &finding.mismatch {
         None => Ok(finding),
-        Some(misfit) => Err(RunError::DataDirectory(DirAdvice { config, paths: &finding.paths }.on(misfit).into())),
+        Some(mismatch) => Err(RunError::DataDirectory(DirAdvice { config, paths: &finding.paths }.on(mismatch).into())),
     }
 }
 
@@ -123,7 +124,7 @@ pub struct Recovery<D: Disk = OsDisk> {
     /// The saved epochs.
     pub epochs: Epochs,
     /// The store that owns the log and the epochs from now on.
-    pub keeper: MemberStore<D>,
+    pub store: MemberStore<D>,
     /// How long recovery took, and how much it read.
     pub cost: RecoveryStats,
 }
@@ -159,16 +160,16 @@ async fn recover_with<H: Host>(
     on_damage: OnDamage,
 ) -> Result<Recovery<H::Disk>, RunError> {
     let disk = H::disk();
-    let dir_check::DirCheck { paths, mut kept, is_new, misfit } = dir_check::check(&disk, config, paths).await?;
+    let dir_check::DirCheck { paths, mut kept, is_new, mismatch } = dir_check::check(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
-    let refuse = |misfit| Err(RunError::DataDirectory(advice.on(&misfit).into()));
+    let refuse = |mismatch| Err(RunError::DataDirectory(advice.on(&mismatch).into()));
     let heals = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
-    match misfit {
-        Some(misfit) if heals && has_lost_segments(&disk, &misfit, &paths) => {
+    match mismatch {
+        Some(mismatch) if heals && has_lost_segments(&disk, &mismatch, &paths) => {
             return start_empty::<H>(advice, kept, strategy, &format!("{} has no log segment", paths.log().display()))
                 .await;
         }
-        Some(misfit) => return refuse(misfit),
+        Some(mismatch) => return refuse(mismatch),
         None => {}
     }
     if is_new {
@@ -184,7 +185,7 @@ async fn recover_with<H: Host>(
         return start_empty::<H>(advice, kept, strategy, &damage).await;
     }
     // The log gets a handle of its own, so that it does not reject writes while the identity file waits for space.
-    let (keeper, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut kept, strategy).await {
+    let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut kept, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error).filter(|_| heals) {
             Some(damage) => return start_empty::<H>(advice, kept, strategy, &damage).await,
@@ -202,13 +203,13 @@ async fn recover_with<H: Host>(
         return refuse(DirMismatch::OldLog { ends, reached });
     }
     if is_alone && ends < known.skip_to {
-        skip_to(&keeper, &mut tree, known.skip_to).await?;
+        skip_to(&store, &mut tree, known.skip_to).await?;
     }
     record_identity(&disk, advice, &mut kept, tree.last_zxid()).await?;
     if !is_alone {
-        keeper.keep_identity(kept);
+        store.keep_identity(kept);
     }
-    Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
+    Ok(Recovery { tree, epochs: store.epochs(), store, cost })
 }
 
 /// Records what the next start must find. The log ends at `last`.
@@ -277,9 +278,9 @@ async fn start_empty<H: Host>(
          not vote or serve until then"
     );
     let (paths, options) = (advice.paths.with_generation(0), store_options::<H>(advice.config, strategy));
-    let (keeper, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
-    keeper.keep_identity(kept);
-    Ok(Recovery { tree, epochs: keeper.epochs(), keeper, cost })
+    let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
+    store.keep_identity(kept);
+    Ok(Recovery { tree, epochs: store.epochs(), store, cost })
 }
 
 /// Loads the state and opens its log, without any repair.
@@ -309,13 +310,13 @@ fn ends_before_snapshot(error: &RunError) -> bool {
 }
 
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
-async fn skip_to(keeper: &MemberStore<impl Disk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
+async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
     let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
     let txn = Txn { session: SessionId::new(0), cxid: Xid::new(0), zxid, time: 0, op: TxnOp::Error(0), digest: None };
     let mut entry = Vec::new();
     codec::txn::encode(&txn, &mut entry);
     // Bypass `ServerLog`, because this transaction must not be reported to the replica.
-    let log = keeper.log().log();
+    let log = store.log().log();
     if !log.has_room_for(entry.len()) {
         log.prepare_next().await.map_err(|error| fail(error.into()))?;
     }

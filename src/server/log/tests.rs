@@ -36,11 +36,11 @@ impl Role {
             part_max_bytes: 1 << 20,
         };
         let opened = MemberStore::open(OsDisk::new(), paths, recipe).await;
-        let (keeper, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
+        let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
         let ((orders, entries), (outlet, reports)) = (near(Rc::default()), near(Rc::default()));
         let pipeline = LogTasks {
-            log: Rc::clone(keeper.log()),
-            keeper: Rc::new(keeper),
+            log: Rc::clone(store.log()),
+            store: Rc::new(store),
             reported: Rc::default(),
             reports: Rc::new(outlet),
             shared: Arc::new(Shared::new(1, 0)),

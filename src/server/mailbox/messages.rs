@@ -1,12 +1,12 @@
 //! The messages between the serve, replica and log roles.
 //!
 //! A write travels from serve to the replica ([`ToReplica`]), on to the log ([`ToLog`]), back to the replica
-//! ([`FromLog`]), and back to serve ([`ToServe`]).
+//! ([`FromLog`]), and back to serve ([`ToFrontend`]).
 //!
 //! Invariant: the replica's messages to one frontend stay in order. A frontend that handles a reply has therefore applied every
 //! transaction committed before it.
 //!
-//! Frontends do not send each other messages: a survey goes through the replica. Accepted sockets have their own
+//! Frontends do not send each other messages: a status query goes through the replica. Accepted sockets have their own
 //! mailboxes.
 
 use std::path::PathBuf;
@@ -29,8 +29,8 @@ use zab::outbox::Epochs;
 use zab::sync::LogLookup;
 
 use super::{BATCH_LEN_MAX, BATCH_MAX_BYTES, Weigh};
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status::{RoleStatus, StatusQueryId};
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status::{RoleStatus, StatusQueryId};
 use crate::task::work;
 
 /// Identifies a connection by its slot on a frontend. The generation distinguishes it from earlier users of the
@@ -47,7 +47,7 @@ pub struct ConnId {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientConn {
     /// The index of the frontend.
-    pub core: u16,
+    pub frontend: u16,
     /// The connection on that frontend.
     pub conn: ConnId,
 }
@@ -58,7 +58,7 @@ pub struct ReplyTo {
     /// The connection that sent the request.
     pub origin: ClientConn,
     /// The request's number within the connection. Needed because a rejection can overtake an earlier commit.
-    pub ticket: u32,
+    pub request_id: u32,
 }
 
 /// A committed transaction, to be applied by every frontend.
@@ -69,15 +69,15 @@ pub struct Committed {
     /// Hashes computed while preparing it on this server, reused when applying it.
     pub hashes: Option<NodeHashes>,
     /// The request to answer. `None` if no client of this server is waiting for it.
-    pub asked: Option<ReplyTo>,
+    pub reply_to: Option<ReplyTo>,
     /// When it passed each stage.
     pub stages: StageTimes,
 }
 
 impl Committed {
     /// Creates the entry for a transaction that was prepared here, or received from the leader, at `prepared`.
-    pub fn new(txn: Txn, hashes: Option<NodeHashes>, asked: Option<ReplyTo>, prepared: Instant) -> Committed {
-        Committed { txn, hashes, asked, stages: StageTimes::new(prepared) }
+    pub fn new(txn: Txn, hashes: Option<NodeHashes>, reply_to: Option<ReplyTo>, prepared: Instant) -> Committed {
+        Committed { txn, hashes, reply_to, stages: StageTimes::new(prepared) }
     }
 
     /// Returns the units of work for applying the transaction, without its notifications.
@@ -121,7 +121,7 @@ impl StageTimes {
 #[derive(Debug)]
 pub struct Write {
     /// The request to answer.
-    pub asked: ReplyTo,
+    pub reply_to: ReplyTo,
     /// The client's session.
     pub session: SessionId,
     /// The client's request number.
@@ -140,7 +140,7 @@ pub struct Write {
 #[derive(Debug)]
 pub struct ControlCall {
     /// The request to answer.
-    pub asked: ReplyTo,
+    pub reply_to: ReplyTo,
     /// The client.
     pub caller: ControlCaller,
     /// The request.
@@ -157,14 +157,14 @@ pub enum ToReplica {
     /// Create a session. Answered with `Committed` or `Refused`.
     Open {
         /// The request to answer.
-        asked: ReplyTo,
+        reply_to: ReplyTo,
         /// Negotiated timeout.
         timeout_ms: i32,
         /// The last transaction that the client has seen.
         seen: Zxid,
     },
-    /// Resume an existing session on a new connection. Answered with `Attached` or a rejection.
-    Attach {
+    /// Resume an existing session on a new connection. Answered with `SessionGranted` or a rejection.
+    Resume {
         /// The new connection.
         origin: ClientConn,
         /// The session.
@@ -182,7 +182,7 @@ pub enum ToReplica {
     /// The client closes its session. Answered with `Committed` or `Refused`.
     Close {
         /// The request to answer.
-        asked: ReplyTo,
+        reply_to: ReplyTo,
         /// The session.
         session: SessionId,
         /// The client's request number.
@@ -191,7 +191,7 @@ pub enum ToReplica {
     /// A sync. Answered once all currently committed transactions have been announced.
     Sync {
         /// The request to answer.
-        asked: ReplyTo,
+        reply_to: ReplyTo,
         /// The client's session.
         session: SessionId,
         /// The client's request number.
@@ -204,16 +204,16 @@ pub enum ToReplica {
     /// The session's client is active, so its timeout restarts.
     Touch(SessionId),
     /// A connection that had a session has closed.
-    Detach {
+    Release {
         /// The connection.
         origin: ClientConn,
         /// Its session.
         session: SessionId,
     },
-    /// Start a survey: collect the data for a four-letter command from all roles.
-    Ask(StatusQueryId, FourLetterCommand),
-    /// A frontend's part of a survey, to be forwarded to the frontend that started it.
-    Facts(StatusQueryId, Box<RoleStatus>),
+    /// Start a status query: collect the data for a four-letter command from all roles.
+    QueryStatus(StatusQueryId, FourLetterCommand),
+    /// A frontend's part of a status query, to be forwarded to the frontend that started it.
+    Status(StatusQueryId, Box<RoleStatus>),
     /// A control request. Answered with `Controlled`.
     Control(Box<ControlCall>),
     /// The reply to `Describe`.
@@ -222,7 +222,7 @@ pub enum ToReplica {
 
 /// From the replica to a frontend.
 #[derive(Debug)]
-pub enum ToServe {
+pub enum ToFrontend {
     /// Apply these transactions, notify watchers, and reply to the requests that came from this frontend.
     Committed(Arc<[Committed]>),
     /// Reply with an error, in request order.
@@ -230,7 +230,7 @@ pub enum ToServe {
         /// The connection.
         conn: ConnId,
         /// The request's number within the connection.
-        ticket: u32,
+        request_id: u32,
         /// The error code.
         code: Code,
     },
@@ -239,24 +239,24 @@ pub enum ToServe {
         /// The connection.
         conn: ConnId,
         /// The request's number within the connection.
-        ticket: u32,
+        request_id: u32,
     },
     /// A local session was closed, which needs no transaction. Reply in request order.
     Closed {
         /// The connection.
         conn: ConnId,
         /// The request's number within the connection.
-        ticket: u32,
+        request_id: u32,
     },
     /// A sync has completed: all transactions committed before it have been announced.
     Synced {
         /// The connection.
         conn: ConnId,
         /// The request's number within the connection.
-        ticket: u32,
+        request_id: u32,
     },
     /// The connection now owns the session.
-    Attached {
+    SessionGranted {
         /// The connection.
         conn: ConnId,
         /// The session.
@@ -277,28 +277,28 @@ pub enum ToServe {
         seen: Zxid,
     },
     /// Close the connection without a reply, because it no longer owns its session.
-    Kicked(ConnId),
+    Disconnect(ConnId),
     /// The connection's session has expired. Drop its requests until the session's close is committed.
     Expiring(ConnId),
     /// The log has caught up, so reading from clients may resume.
-    Relief,
+    LogCaughtUp,
     /// The server's mode has changed. If it has no leader, client connections are closed.
-    Stands {
+    SetMode {
         /// The new mode.
         mode: Mode,
         /// The contents of `/zookeeper/config`: version, text, and time in ms since 1970.
         config: Option<(Zxid, Arc<str>, i64)>,
     },
-    /// The member has lost its leader. Keep the connections, but read no requests until the next `Stands`.
+    /// The member has lost its leader. Keep the connections, but read no requests until the next `SetMode`.
     Suspend,
     /// Replace this frontend's tree. No clients are being served.
     Replace(Arc<Tree>),
     /// The tree has been replaced. Sent instead of `Replace` to a frontend that shares the replica's tree.
     Replaced,
     /// Collect this frontend's data for a four-letter command.
-    Ask(StatusQueryId, FourLetterCommand),
-    /// One role's part of a survey that this frontend started.
-    Facts(StatusQueryId, Box<RoleStatus>),
+    QueryStatus(StatusQueryId, FourLetterCommand),
+    /// One role's part of a status query that this frontend started.
+    Status(StatusQueryId, Box<RoleStatus>),
     /// The result of a control request.
     Controlled(Box<ControlCall>, Box<ControlReply>),
     /// Log a control request of another member's client, which this server executes.
@@ -522,12 +522,12 @@ impl Weigh for ToReplica {
     }
 }
 
-impl Weigh for ToServe {
+impl Weigh for ToFrontend {
     /// Each transaction weighs one message's share of a batch, and a slice of work weighs a whole batch, so that the
     /// mailbox's bounds limit the frontend's work. The transactions themselves are shared, and the replica bounds them.
     fn weight_bytes(&self) -> usize {
         match self {
-            ToServe::Committed(batch) => {
+            ToFrontend::Committed(batch) => {
                 let units = batch.iter().map(Committed::work_units).sum::<u64>().min(work::SLICE_UNITS);
                 let by_work = (units * (BATCH_MAX_BYTES as u64 / work::SLICE_UNITS)) as usize;
                 by_work.max(batch.len() * (BATCH_MAX_BYTES / BATCH_LEN_MAX))

@@ -51,8 +51,8 @@ fn fills_up(weight_bytes: usize, per_batch: usize) {
     let (filled, until_filled) = oneshot::channel();
     on_two(
         move || async move {
-            let relief = Rc::new(Notify::default());
-            let outlet = outlet.connect(&relief).await.0.expect("it posts");
+            let mailbox_room = Rc::new(Notify::default());
+            let outlet = outlet.connect(&mailbox_room).await.0.expect("it posts");
             let mut posted = 0;
             while !outlet.is_full() {
                 outlet.post(Weighed(posted, weight_bytes));
@@ -64,7 +64,7 @@ fn fills_up(weight_bytes: usize, per_batch: usize) {
             }
             assert!(posted >= BATCHES_MAX * per_batch, "full with {posted} messages already");
             filled.send(posted).expect("the other end waits");
-            relief.wait().await;
+            mailbox_room.wait().await;
             assert!(!outlet.is_full());
             outlet.post(Weighed(posted, 0));
             outlet.dispatch();
@@ -144,8 +144,8 @@ fn messages_for_a_stopped_receiver_are_dropped() {
 #[test]
 fn a_near_mailbox_that_a_task_empties_has_a_bound() {
     Executor::new(None).unwrap().run(async {
-        let relief = Rc::new(Notify::default());
-        let (outlet, inlet) = near(Rc::clone(&relief));
+        let mailbox_room = Rc::new(Notify::default());
+        let (outlet, inlet) = near(Rc::clone(&mailbox_room));
         outlet.post(Weighed(0, 0));
         inlet.receive().await.unwrap();
         let posted = (1..).find(|&number| {
@@ -154,6 +154,6 @@ fn a_near_mailbox_that_a_task_empties_has_a_bound() {
         });
         assert_eq!(posted, Some(BATCHES_MAX));
         assert_eq!(inlet.receive().await.unwrap().len(), BATCHES_MAX);
-        assert!(relief.take() && !outlet.is_full());
+        assert!(mailbox_room.take() && !outlet.is_full());
     });
 }

@@ -51,10 +51,10 @@ mod tests {
     use super::*;
 
     fn merged(times_us: &[u64]) -> Metrics {
-        let (mut core, mut all) = (Metrics::new(), Metrics::new());
-        times_us.iter().for_each(|us| core.time(Latency::Update, Duration::from_micros(*us)));
-        core.count(Counter::Commits, times_us.len() as u64);
-        all.merge(&core);
+        let (mut frontend, mut all) = (Metrics::new(), Metrics::new());
+        times_us.iter().for_each(|us| frontend.time(Latency::Update, Duration::from_micros(*us)));
+        frontend.count(Counter::Commits, times_us.len() as u64);
+        all.merge(&frontend);
         all
     }
 

@@ -16,9 +16,9 @@ use std::{env, io, thread};
 
 use futures_lite::future;
 
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status_report::StatusReport;
 use crate::task::request_channel::RequestChannel;
 
 const VARIABLE: &str = "NOTIFY_SOCKET";
@@ -28,12 +28,12 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Notifies the service manager, if there is one, once clients are served. Returns immediately.
-pub fn notify_when_ready(desk: RequestChannel<FourLetterCommand, StatusReport>) {
+pub fn notify_when_ready(status_queries: RequestChannel<FourLetterCommand, StatusReport>) {
     if socket().is_none() {
         return;
     }
     let started = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-        let mode = async || desk.request(FourLetterCommand::Ruok).await.map(|report| report.mode);
+        let mode = async || status_queries.request(FourLetterCommand::Ruok).await.map(|report| report.mode);
         if future::block_on(is_up(mode, LEADER_TIMEOUT)) {
             notify_ready();
         }

@@ -16,7 +16,7 @@ use super::Replica;
 use super::syncs::CompletedSync;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Committed, FromLog, StageTimes, ToLog, ToServe};
+use crate::mailbox::messages::{Committed, FromLog, StageTimes, ToFrontend, ToLog};
 use crate::metrics::{Counter, Latency, Summary};
 use crate::monitor;
 use crate::process::memory;
@@ -167,7 +167,7 @@ impl Replica {
         // A quorum may have committed it before our own disk has it.
         let sync = self.syncs.of(txn.zxid).unwrap_or(CompletedSync { at: now.instant, took: Duration::ZERO });
         committed.stages = StageTimes { synced: sync.at, committed: now.instant, ..committed.stages };
-        let (prepared, has_local_client) = (committed.stages.prepared, committed.asked.is_some());
+        let (prepared, has_local_client) = (committed.stages.prepared, committed.reply_to.is_some());
         let timing = CommitTiming { prepared, sync, txn_time_ms: txn.time, has_local_client };
         if let TxnOp::CloseSession { .. } = txn.op {
             self.forget_session(txn.session, now);
@@ -187,7 +187,7 @@ impl Replica {
         let gathered = &mut *self.gathered.borrow_mut();
         if !gathered.is_empty() {
             let batch: Arc<[Committed]> = gathered.drain(..).collect();
-            self.serve.iter().for_each(|core| core.post(ToServe::Committed(Arc::clone(&batch))));
+            self.frontends.iter().for_each(|frontend| frontend.post(ToFrontend::Committed(Arc::clone(&batch))));
         }
     }
 
@@ -224,18 +224,18 @@ impl Replica {
     /// Replaces the tree of the replica and of every frontend.
     pub(super) fn distribute_tree(&mut self, tree: Tree) {
         monitor::notify(|monitor| monitor.on_tree_replaced(&tree));
-        let far = self.serve.iter().filter(|core| !core.is_near()).count();
+        let far = self.frontends.iter().filter(|frontend| !frontend.is_near()).count();
         if far == 0 {
             memory::discard(self.tree.replace(tree));
         } else {
             let tree = Arc::new(tree);
             memory::discard(self.tree.replace(Tree::clone(&tree)));
-            for core in self.serve.iter().filter(|core| !core.is_near()) {
-                core.post(ToServe::Replace(Arc::clone(&tree)));
+            for frontend in self.frontends.iter().filter(|frontend| !frontend.is_near()) {
+                frontend.post(ToFrontend::Replace(Arc::clone(&tree)));
             }
         }
-        for core in self.serve.iter().filter(|core| core.is_near()) {
-            core.post(ToServe::Replaced);
+        for frontend in self.frontends.iter().filter(|frontend| frontend.is_near()) {
+            frontend.post(ToFrontend::Replaced);
         }
     }
 
@@ -257,13 +257,13 @@ impl Replica {
             self.unsynced_work.notify();
         }
         self.update_backpressure();
-        self.serve.iter().for_each(|core| core.dispatch());
+        self.frontends.iter().for_each(|frontend| frontend.dispatch());
     }
 
     /// Whether the log or a mailbox is so far behind that requests from frontends must wait.
     pub fn is_congested(&self) -> bool {
         let is_link_full = self.member.as_ref().is_some_and(|member| member.link().is_full());
-        self.is_behind() || self.log.is_full() || is_link_full || self.serve.iter().any(Outlet::is_full)
+        self.is_behind() || self.log.is_full() || is_link_full || self.frontends.iter().any(Outlet::is_full)
     }
 
     /// Whether the log must catch up before more is read from clients.
@@ -277,7 +277,7 @@ impl Replica {
         if self.shared.log_is_behind() != is_behind {
             self.shared.set_log_is_behind(is_behind);
             if !is_behind {
-                self.serve.iter().for_each(|core| core.post(ToServe::Relief));
+                self.frontends.iter().for_each(|frontend| frontend.post(ToFrontend::LogCaughtUp));
             }
         }
     }
@@ -285,13 +285,13 @@ impl Replica {
     /// Whether all posted messages have been sent.
     pub fn is_drained(&self) -> bool {
         self.log.is_drained()
-            && self.serve.iter().all(Outlet::is_drained)
+            && self.frontends.iter().all(Outlet::is_drained)
             && self.member.as_ref().is_none_or(|member| member.link().is_drained())
     }
 
     /// Sends `End` to every frontend, the link and the log, after all other messages.
     pub fn end(&mut self, now: Now) {
-        self.serve.iter().for_each(|core| core.post(ToServe::End));
+        self.frontends.iter().for_each(|frontend| frontend.post(ToFrontend::End));
         self.member.iter().for_each(|member| member.link().post(ToLink::End));
         self.dispatch(now);
         self.log.post(ToLog::End);

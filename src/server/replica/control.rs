@@ -13,7 +13,7 @@ use tree::acl::perms;
 use tree::session::SessionState;
 
 use super::Replica;
-use crate::mailbox::messages::{ControlCall, ToServe};
+use crate::mailbox::messages::{ControlCall, ToFrontend};
 use crate::security::control::is_allowed;
 use crate::task::clock::Now;
 use crate::task::work;
@@ -62,7 +62,7 @@ impl Replica {
         }
         match envelope.message {
             ControlMessage::Request { request: ControlRequest::Status { .. }, .. } => {
-                self.post_to_core(0, ToServe::Describe(Box::new(envelope)));
+                self.post_to_frontend(0, ToFrontend::Describe(Box::new(envelope)));
             }
             ControlMessage::Request {
                 request: ControlRequest::TransferLeader { successor, ref draining, ref unchecked, is_dry_run },
@@ -93,8 +93,13 @@ impl Replica {
     }
 
     /// Sends the result of a request, or the reason for its refusal, to the client's member.
-    pub(super) fn answer_control(&mut self, asked: &ControlEnvelope, result: Result<ControlReply, String>, now: Now) {
-        self.route_control(asked.answer(result.unwrap_or_else(|reason| ControlReply::Refused { reason })), now);
+    pub(super) fn answer_control(
+        &mut self,
+        envelope: &ControlEnvelope,
+        result: Result<ControlReply, String>,
+        now: Now,
+    ) {
+        self.route_control(envelope.answer(result.unwrap_or_else(|reason| ControlReply::Refused { reason })), now);
     }
 
     /// Fails the requests that another member has not answered in time.
@@ -118,7 +123,7 @@ impl Replica {
     }
 
     fn reply_to_control(&self, call: Box<ControlCall>, reply: ControlReply) {
-        self.post_to_core(call.asked.origin.core, ToServe::Controlled(call, Box::new(reply)));
+        self.post_to_frontend(call.reply_to.origin.frontend, ToFrontend::Controlled(call, Box::new(reply)));
     }
 
     /// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
@@ -136,11 +141,11 @@ impl Replica {
     }
 
     /// Logs the user of a change that another member has sent, because the reply may never reach that member.
-    fn log_execution(&self, asked: &ControlEnvelope) {
-        if let ControlMessage::Request { request, caller } = &asked.message
-            && asked.from != self.own_id()
+    fn log_execution(&self, envelope: &ControlEnvelope) {
+        if let ControlMessage::Request { request, caller } = &envelope.message
+            && envelope.from != self.own_id()
         {
-            self.post_to_core(0, ToServe::Executing(Box::new((request.clone(), caller.clone()))));
+            self.post_to_frontend(0, ToFrontend::Executing(Box::new((request.clone(), caller.clone()))));
         }
     }
 
@@ -168,7 +173,7 @@ impl Replica {
     /// Ends a session as if it had expired, and lists its ephemeral znodes.
     fn close_on_request(
         &mut self,
-        asked: &ControlEnvelope,
+        envelope: &ControlEnvelope,
         session: SessionId,
         is_dry_run: bool,
         now: Now,
@@ -179,12 +184,12 @@ impl Replica {
         }
         let tree = self.tree.borrow();
         let ephemeral_count = tree.ephemerals_of(session, "").count();
-        let ephemerals = asked.fit(tree.ephemerals_of(session, "")).collect();
+        let ephemerals = envelope.fit(tree.ephemerals_of(session, "")).collect();
         drop(tree);
         work::charge(ephemeral_count as u64);
         if !is_dry_run {
             tracing::info!(%session, "closing a session on request");
-            self.log_execution(asked);
+            self.log_execution(envelope);
             if is_local {
                 self.end_local(session);
             } else if !self.leads() {

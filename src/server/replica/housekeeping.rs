@@ -23,13 +23,13 @@ use super::member::Member;
 use super::snapshots::{self, SnapshotControl, WriteError};
 use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
+use crate::frontend::settings::FrontendSettings;
 use crate::host::Host;
 use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
 use crate::member_list;
 use crate::metrics::Summary;
 use crate::process::reload::Reloads;
 use crate::process::signals::{Stop, StopReason};
-use crate::serve::settings::ServeSettings;
 use crate::task::clock::{self, Now};
 use crate::task::request_channel::RequestChannel;
 
@@ -75,9 +75,9 @@ impl<H: Host> Housekeeping<H> {
     /// Spawns the background tasks for the replica in `roles`. They end with the executor.
     pub fn start(
         roles: &Rc<Roles>,
-        settings: Rc<ServeSettings>,
+        settings: Rc<FrontendSettings>,
         recovered_records: u64,
-        desk: RequestChannel<(), Option<PathBuf>>,
+        channel: RequestChannel<(), Option<PathBuf>>,
         reloads: Reloads,
         stop: Stop,
     ) {
@@ -100,7 +100,7 @@ impl<H: Host> Housekeeping<H> {
         runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
         runtime::spawn(Rc::clone(&this).reap()).detach();
         runtime::spawn(Rc::clone(&this).save_config_changes()).detach();
-        runtime::spawn(Rc::clone(&this).serve_snapshot_requests(desk)).detach();
+        runtime::spawn(Rc::clone(&this).serve_snapshot_requests(channel)).detach();
         runtime::spawn(Rc::clone(&this).serve_scrubber()).detach();
         runtime::spawn(Rc::clone(&this).receive_reloads(reloads)).detach();
         runtime::spawn(this.take_snapshots()).detach();
@@ -214,18 +214,18 @@ impl<H: Host> Housekeeping<H> {
     }
 
     /// Triggers a snapshot for each request on the channel.
-    async fn serve_snapshot_requests(self: Rc<Self>, desk: RequestChannel<(), Option<PathBuf>>) {
+    async fn serve_snapshot_requests(self: Rc<Self>, channel: RequestChannel<(), Option<PathBuf>>) {
         loop {
-            self.request_snapshot(desk.next().await.answer);
+            self.request_snapshot(channel.next().await.reply);
         }
     }
 
     /// Triggers the snapshots that heal damage. A member's tree may be behind its log, until a leader commits the rest.
     async fn serve_scrubber(self: Rc<Self>) {
         loop {
-            let question = self.shared.scrubbing.snapshots.next().await;
-            if self.tree.borrow().last_zxid() >= question.asked {
-                self.request_snapshot(question.answer);
+            let request = self.shared.scrubbing.snapshots.next().await;
+            if self.tree.borrow().last_zxid() >= request.body {
+                self.request_snapshot(request.reply);
             }
         }
     }

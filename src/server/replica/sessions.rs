@@ -10,7 +10,7 @@ use tree::session::SessionState;
 
 use super::member::fence::ResumeReply;
 use super::{Replica, RequestSource, Resumption, SessionOwner};
-use crate::mailbox::messages::{ClientConn, ReplyTo, ToServe};
+use crate::mailbox::messages::{ClientConn, ReplyTo, ToFrontend};
 use crate::metrics::Counter;
 use crate::task::clock::Now;
 use crate::task::work::{self, Slice};
@@ -20,18 +20,18 @@ const CLOSE_UNITS: u64 = 4;
 
 impl Replica {
     /// Starts a session. It exists when its transaction is committed.
-    pub(super) fn open(&mut self, asked: ReplyTo, timeout_ms: i32, seen: Zxid, now: Now) {
-        let ReplyTo { origin, .. } = asked;
+    pub(super) fn open(&mut self, reply_to: ReplyTo, timeout_ms: i32, seen: Zxid, now: Now) {
+        let ReplyTo { origin, .. } = reply_to;
         if self.is_ahead(seen) {
-            return self.post_to_core(origin.core, ToServe::Ahead { conn: origin.conn, seen });
+            return self.post_to_frontend(origin.frontend, ToFrontend::Ahead { conn: origin.conn, seen });
         }
-        if self.reject_if_unavailable(asked) {
+        if self.reject_if_unavailable(reply_to) {
             return;
         }
         let session = self.new_session_id();
         self.sessions.track(session, timeout_ms, now.monotonic);
         self.owners.insert(session, SessionOwner::Here(origin));
-        let order = RequestSource { asked: Some(asked), ..RequestSource::by_server(session) };
+        let order = RequestSource { reply_to: Some(reply_to), ..RequestSource::by_server(session) };
         self.order(&Request::CreateSession { timeout_ms }, &order, now);
     }
 
@@ -44,21 +44,21 @@ impl Replica {
         seen: Zxid,
         now: Now,
     ) {
-        let ClientConn { core, conn } = origin;
+        let ClientConn { frontend, conn } = origin;
         let session = resumption.session;
         if self.is_ahead(seen) {
-            return self.post_to_core(core, ToServe::Ahead { conn, seen });
+            return self.post_to_frontend(frontend, ToFrontend::Ahead { conn, seen });
         }
         if !is_password_right
             || self.is_superseded(resumption)
             || !self.tracker_of(session).renew(session, resumption.timeout_ms, now.monotonic)
         {
-            return self.post_to_core(core, ToServe::Unknown { conn, session });
+            return self.post_to_frontend(frontend, ToFrontend::Unknown { conn, session });
         }
         self.move_session(resumption, SessionOwner::Here(origin), now);
         match self.last_outstanding_write(session) {
             Some(zxid) => self.attach_after(Some(zxid), session, origin),
-            None => self.reply_after_fences(session, ResumeReply::Attached(origin)),
+            None => self.reply_after_fences(session, ResumeReply::SessionGranted(origin)),
         }
     }
 
@@ -79,7 +79,7 @@ impl Replica {
         self.attaching.retain(|(_, waiting, _)| *waiting != session);
         match zxid {
             Some(zxid) => self.attaching.push((zxid, session, origin)),
-            None => self.post_to_core(origin.core, ToServe::Attached { conn: origin.conn, session }),
+            None => self.post_to_frontend(origin.frontend, ToFrontend::SessionGranted { conn: origin.conn, session }),
         }
     }
 
@@ -87,15 +87,17 @@ impl Replica {
     pub(super) fn complete_due_attaches(&mut self) {
         let announced = self.announced;
         let due: Vec<_> = self.attaching.extract_if(.., |(zxid, ..)| *zxid <= announced).collect();
-        for (_, session, ClientConn { core, conn }) in due {
-            self.post_to_core(core, ToServe::Attached { conn, session });
+        for (_, session, ClientConn { frontend, conn }) in due {
+            self.post_to_frontend(frontend, ToFrontend::SessionGranted { conn, session });
         }
     }
 
     /// Changes the owner of a session, and notifies the previous owner.
     pub(super) fn change_owner(&mut self, session: SessionId, holder: SessionOwner) {
         match self.owners.insert(session, holder).filter(|previous| *previous != holder) {
-            Some(SessionOwner::Here(ClientConn { core, conn })) => self.post_to_core(core, ToServe::Kicked(conn)),
+            Some(SessionOwner::Here(ClientConn { frontend, conn })) => {
+                self.post_to_frontend(frontend, ToFrontend::Disconnect(conn))
+            }
             Some(SessionOwner::There(link)) => self.dismiss(link, session),
             None => {}
         }
@@ -115,7 +117,7 @@ impl Replica {
     /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does not
     /// close it, the session times out, because its client has given it up.
     pub(super) fn expire_after_loss(&mut self, origin: ClientConn, session: SessionId, seen: Zxid, now: Now) {
-        self.post_to_core(origin.core, ToServe::Unknown { conn: origin.conn, session });
+        self.post_to_frontend(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
         if !self.tree.borrow().has_session(session) {
             return;
         }
@@ -151,20 +153,20 @@ impl Replica {
     }
 
     /// Closes a session at its client's request.
-    pub(super) fn close_session(&mut self, asked: ReplyTo, session: SessionId, cxid: Xid, now: Now) {
-        let ReplyTo { origin, ticket } = asked;
+    pub(super) fn close_session(&mut self, reply_to: ReplyTo, session: SessionId, cxid: Xid, now: Now) {
+        let ReplyTo { origin, request_id } = reply_to;
         if self.sessions.state(session) != SessionState::Open {
-            return self.post_to_core(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
+            return self.post_to_frontend(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
         }
         // Another connection has just taken over the session.
         if self.is_not_owner(session, origin) {
-            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
+            return self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
         }
-        if self.reject_if_unavailable(asked) {
+        if self.reject_if_unavailable(reply_to) {
             return;
         }
         self.sessions.set_closing(session);
-        let order = RequestSource { asked: Some(asked), cxid, ..RequestSource::by_server(session) };
+        let order = RequestSource { reply_to: Some(reply_to), cxid, ..RequestSource::by_server(session) };
         self.order(&Request::CloseSession, &order, now);
     }
 
@@ -194,7 +196,7 @@ impl Replica {
     pub(super) fn end_sessions(&mut self, sessions: Vec<SessionId>, now: Now) {
         for session in sessions {
             if let Some(SessionOwner::Here(owner)) = self.owners.get(&session) {
-                self.post_to_core(owner.core, ToServe::Expiring(owner.conn));
+                self.post_to_frontend(owner.frontend, ToFrontend::Expiring(owner.conn));
             }
             self.expired.push_back(session);
         }

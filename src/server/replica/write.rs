@@ -4,7 +4,7 @@
 //! A leader proposes it to the ensemble. Once it is committed, the path continues in `announce.rs`.
 
 use super::{Replica, RequestSource};
-use crate::mailbox::messages::{Committed, ReplyTo, ToReplica, ToServe, Write};
+use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend, ToReplica, Write};
 use crate::metrics::{Counter, Latency};
 use crate::task::clock::Now;
 use crate::task::work;
@@ -29,14 +29,14 @@ impl Replica {
     }
 
     pub(super) fn write(&mut self, write: &Write, now: Now) {
-        let ReplyTo { origin, ticket } = write.asked;
+        let ReplyTo { origin, request_id } = write.reply_to;
         if self.sessions.state(write.session) != SessionState::Open && !self.is_local(write.session) {
-            return self.post_to_core(origin.core, ToServe::Dropped { conn: origin.conn, ticket });
+            return self.post_to_frontend(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
         }
         if self.is_not_owner(write.session, origin) {
-            return self.reject_former_owner(write.asked);
+            return self.reject_former_owner(write.reply_to);
         }
-        if self.reject_if_unavailable(write.asked) {
+        if self.reject_if_unavailable(write.reply_to) {
             return;
         }
         let decoded = match wire::Request::decode(write.op, &write.body) {
@@ -47,12 +47,12 @@ impl Replica {
             Some(Err(error)) if write.op == OpCode::Multi && error != DecodeError::NullAcl => {
                 return self.order_write(&Request::MultiUndecodable, write, now);
             }
-            Some(Err(_)) => return self.refuse(write.asked, Code::MarshallingError),
-            None => return self.refuse(write.asked, Code::Unimplemented),
+            Some(Err(_)) => return self.refuse(write.reply_to, Code::MarshallingError),
+            None => return self.refuse(write.reply_to, Code::Unimplemented),
         };
         self.with_tree_request(&decoded, |replica, request| match request {
             Some(request) => replica.order_write(request, write, now),
-            None => replica.refuse(write.asked, Code::Unimplemented),
+            None => replica.refuse(write.reply_to, Code::Unimplemented),
         });
     }
 
@@ -78,16 +78,16 @@ impl Replica {
     ///
     /// During shutdown no error is sent. The client would treat an error as final, but after a closed connection it
     /// tries the next server.
-    pub(super) fn reject_if_unavailable(&self, asked: ReplyTo) -> bool {
+    pub(super) fn reject_if_unavailable(&self, reply_to: ReplyTo) -> bool {
         if self.accepting && self.refuses_writes() {
-            self.refuse(asked, Code::SystemError);
+            self.refuse(reply_to, Code::SystemError);
         }
         self.refuses_writes()
     }
 
     pub(super) fn order_write(&mut self, request: &Request<'_>, write: &Write, now: Now) {
         let order = RequestSource {
-            asked: Some(write.asked),
+            reply_to: Some(write.reply_to),
             session: write.session,
             cxid: write.cxid,
             identities: &write.identities,
@@ -129,13 +129,13 @@ impl Replica {
         self.prepared = zxid;
         if self.member.is_some() {
             let entry = self.log.encode(&mut txn);
-            self.add_outstanding(Committed::new(txn, hashes, order.asked, now.instant));
+            self.add_outstanding(Committed::new(txn, hashes, order.reply_to, now.instant));
             return self.propose(zxid, entry, now);
         }
         let entry_len = self.log.append(&mut txn) as u64;
         self.logged_bytes += entry_len;
         self.count_towards_snapshot(1, entry_len);
-        self.add_outstanding(Committed::new(txn, hashes, order.asked, now.instant));
+        self.add_outstanding(Committed::new(txn, hashes, order.reply_to, now.instant));
     }
 
     /// Queues a transaction until it commits, and charges the work of preparing or decoding it.

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use output::dates;
 use output::logging::AUDIT_TARGET;
 
-use crate::serve::four_letter::host;
+use crate::frontend::four_letter::host;
 use crate::task::clock::Now;
 
 /// [`AUDIT_TARGET`] as abbreviated by the pattern in ZooKeeper's logback.xml.

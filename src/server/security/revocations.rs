@@ -164,8 +164,8 @@ impl RevocationChecker {
         purpose: Purpose,
         trusted: &[CertificateDer<'static>],
     ) -> Result<(), String> {
-        for question in queries_for(chain, trusted, purpose, UnixTime::now()).map_err(|error| error.to_string())? {
-            match self.check_certificate(&question).await {
+        for query in queries_for(chain, trusted, purpose, UnixTime::now()).map_err(|error| error.to_string())? {
+            match self.check_certificate(&query).await {
                 Ok(false) => {}
                 Ok(true) => return Err("its certificate, or that of an issuer, is revoked".to_owned()),
                 Err(why) => return Err(format!("cannot check whether its certificate is revoked: {why}")),
@@ -175,20 +175,20 @@ impl RevocationChecker {
     }
 
     /// Returns whether one certificate is revoked.
-    async fn check_certificate(&self, question: &RevocationQuery) -> Result<bool, String> {
+    async fn check_certificate(&self, query: &RevocationQuery) -> Result<bool, String> {
         let mut why = "it names no revocation list at an http: or file: address".to_owned();
         if let Some(places) = &self.responders {
-            for address in &question.responders {
+            for address in &query.responders {
                 let _place = places.acquire().await;
-                let answer = fetch::ocsp_response(address, request(question)).await;
-                match answer.and_then(|answer| Ok(is_revoked(&answer, question, seconds())?)) {
+                let answer = fetch::ocsp_response(address, request(query)).await;
+                match answer.and_then(|answer| Ok(is_revoked(&answer, query, seconds())?)) {
                     Ok(is_revoked) => return Ok(is_revoked),
                     Err(error) => why = format!("{address}: {error}"),
                 }
             }
         }
-        for address in &question.lists {
-            match self.list(address, &question.issuer).await.map(|list| list.has(question)) {
+        for address in &query.lists {
+            match self.list(address, &query.issuer).await.map(|list| list.has(query)) {
                 Ok(Some(is_revoked)) => return Ok(is_revoked),
                 Ok(None) => why = format!("{address}: the list does not cover this certificate"),
                 Err(error) => why = format!("{address}: {error}"),

@@ -18,9 +18,9 @@ const QUEUE_LEN_MAX: usize = 64;
 #[derive(Debug)]
 pub struct QueuedRequest<Q, A> {
     /// The request.
-    pub asked: Q,
+    pub body: Q,
     /// The sender for the reply.
-    pub answer: oneshot::Sender<A>,
+    pub reply: oneshot::Sender<A>,
 }
 
 /// A request channel with requests of type `Q` and replies of type `A`. Any thread may clone it.
@@ -56,16 +56,16 @@ impl<Q, A> RequestChannel<Q, A> {
     }
 
     /// Sends a request and waits for the reply. Returns `None` if the server is stopping or the queue is full.
-    pub async fn request(&self, asked: Q) -> Option<A> {
-        let (answer, answered) = oneshot::channel();
+    pub async fn request(&self, body: Q) -> Option<A> {
+        let (reply, answered) = oneshot::channel();
         {
             let mut state = self.state();
             // Drop requests whose callers have stopped waiting.
-            state.waiting.retain(|question| !question.answer.is_canceled());
+            state.waiting.retain(|request| !request.reply.is_canceled());
             if state.waiting.len() == QUEUE_LEN_MAX {
                 return None;
             }
-            state.waiting.push_back(QueuedRequest { asked, answer });
+            state.waiting.push_back(QueuedRequest { body, reply });
             state.waker.take().into_iter().for_each(Waker::wake);
         }
         answered.await.ok()
@@ -76,7 +76,7 @@ impl<Q, A> RequestChannel<Q, A> {
         poll_fn(|cx| {
             let mut state = self.state();
             match state.waiting.pop_front() {
-                Some(question) => Poll::Ready(question),
+                Some(request) => Poll::Ready(request),
                 None => {
                     state.waker = Some(cx.waker().clone());
                     Poll::Pending

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use server::executor::turn::Roles;
 use server::executor::turn::inspector::Inspector;
-use server::mailbox::messages::{ConnId, Mode, ReplyTo, ToLog, ToReplica, ToServe};
+use server::mailbox::messages::{ConnId, Mode, ReplyTo, ToFrontend, ToLog, ToReplica};
 use server::monitor::Monitor;
 use server::replica::Replica;
 use server::replica::member::Member;
@@ -58,7 +58,7 @@ struct State {
     position: (Zxid, u64),
     digests: BTreeMap<Zxid, u64>,
     /// The requests to the replica that it has not answered.
-    asked: BTreeSet<Ticket>,
+    reply_to: BTreeSet<Ticket>,
     is_serving: bool,
     /// Whether clients wait for the next leader. They see what is applied meanwhile, so it must be committed.
     is_suspended: bool,
@@ -79,8 +79,8 @@ struct State {
 /// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
 type Ticket = (u16, u32, u32, u32);
 
-fn ticket_of(core: u16, conn: ConnId, ticket: u32) -> Ticket {
-    (core, conn.slot, conn.generation, ticket)
+fn ticket_of(frontend: u16, conn: ConnId, request_id: u32) -> Ticket {
+    (frontend, conn.slot, conn.generation, request_id)
 }
 
 enum LogCommand {
@@ -243,28 +243,30 @@ impl Monitor for ServerMonitor {
     }
 
     fn on_request(&self, message: &ToReplica) {
-        let ReplyTo { origin, ticket } = match message {
-            ToReplica::Write(write) => write.asked,
-            ToReplica::Open { asked, .. } | ToReplica::Close { asked, .. } | ToReplica::Sync { asked, .. } => *asked,
+        let ReplyTo { origin, request_id } = match message {
+            ToReplica::Write(write) => write.reply_to,
+            ToReplica::Open { reply_to, .. } | ToReplica::Close { reply_to, .. } | ToReplica::Sync { reply_to, .. } => {
+                *reply_to
+            }
             _ => return,
         };
-        self.state.borrow_mut().asked.insert(ticket_of(origin.core, origin.conn, ticket));
+        self.state.borrow_mut().reply_to.insert(ticket_of(origin.frontend, origin.conn, request_id));
     }
 
-    fn on_reply(&self, core: u16, message: &ToServe) {
-        let asked = &mut self.state.borrow_mut().asked;
+    fn on_reply(&self, frontend: u16, message: &ToFrontend) {
+        let reply_to = &mut self.state.borrow_mut().reply_to;
         match message {
-            ToServe::Committed(batch) => {
-                for ReplyTo { origin, ticket } in batch.iter().filter_map(|committed| committed.asked) {
-                    asked.remove(&ticket_of(origin.core, origin.conn, ticket));
+            ToFrontend::Committed(batch) => {
+                for ReplyTo { origin, request_id } in batch.iter().filter_map(|committed| committed.reply_to) {
+                    reply_to.remove(&ticket_of(origin.frontend, origin.conn, request_id));
                 }
             }
-            ToServe::Refused { conn, ticket, .. }
-            | ToServe::Dropped { conn, ticket }
-            | ToServe::Closed { conn, ticket }
-            | ToServe::Synced { conn, ticket } => {
-                let was_asked = asked.remove(&ticket_of(core, *conn, *ticket));
-                assert!(was_asked, "the replica answered ticket {ticket} of {conn:?}, which is not outstanding");
+            ToFrontend::Refused { conn, request_id, .. }
+            | ToFrontend::Dropped { conn, request_id }
+            | ToFrontend::Closed { conn, request_id }
+            | ToFrontend::Synced { conn, request_id } => {
+                let was_asked = reply_to.remove(&ticket_of(frontend, *conn, *request_id));
+                assert!(was_asked, "the replica answered ticket {request_id} of {conn:?}, which is not outstanding");
             }
             _ => {}
         }
@@ -313,11 +315,11 @@ impl Monitor for ServerMonitor {
         });
     }
 
-    fn on_broadcast(&self, message: &ToServe) {
+    fn on_broadcast(&self, message: &ToFrontend) {
         let state = &mut *self.state.borrow_mut();
         let (mode, is_suspended) = match message {
-            ToServe::Stands { mode, .. } => (*mode, false),
-            ToServe::Suspend => (Mode::Idle, true),
+            ToFrontend::SetMode { mode, .. } => (*mode, false),
+            ToFrontend::Suspend => (Mode::Idle, true),
             _ => return,
         };
         (state.is_serving, state.is_suspended) = (!matches!(mode, Mode::Idle | Mode::ReadOnly), is_suspended);

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use ids::Sid;
 use regex::Regex;
+use server::frontend::four_letter::host::process;
 use server::metrics::Metrics;
 use server::metrics::catalog::{self, Gauge};
 use server::metrics::families::{Family, Value, families};
-use server::serve::four_letter::host::process;
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter::ask;
 

@@ -24,8 +24,8 @@ pub(super) struct Closer<'s> {
 }
 
 impl Closer<'_> {
-    pub(super) fn new(office: &AdminState) -> Closer<'_> {
-        Closer { shedding: &office.shared.shedding, step: 0, first: 0 }
+    pub(super) fn new(admin: &AdminState) -> Closer<'_> {
+        Closer { shedding: &admin.shared.shedding, step: 0, first: 0 }
     }
 
     /// Waits for the next step, and returns how many connections it may close.

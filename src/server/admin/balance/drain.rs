@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::closing::Closer;
 use super::messages::{DrainRequest, DrainStatus, Rate, describe};
-use super::{Failure, own_id, own_status, plan, survey};
+use super::{Failure, own_id, own_status, plan, poll};
 use crate::admin::AdminState;
 use crate::executor::shared::shedding::Group;
 use crate::mailbox::messages::Mode;
@@ -25,9 +25,9 @@ use crate::mailbox::messages::Mode;
 const PROXY_NOTICE: Duration = Duration::from_secs(1);
 /// How long a drain waits for busy connections to become idle, before it closes them too.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The surveys before a drain is refused. Another member may be slow, or in an election, for a moment.
-const SURVEYS_MAX: usize = 3;
-/// The pause between the surveys of a draining member, while another member accepts clients.
+/// The polls before a drain is refused. Another member may be slow, or in an election, for a moment.
+const POLLS_MAX: usize = 3;
+/// The pause between the polls of a draining member, while another member accepts clients.
 const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most handovers in one drain. A successor with a slow disk may be passed over for another draining member each time.
 const HANDOVERS_MAX: usize = 10;
@@ -39,81 +39,81 @@ const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(30);
 const ELECTION_MAX_MS: i64 = 5_000;
 
 /// Starts a drain, or changes the rate of the one in progress.
-pub(super) async fn begin(office: &AdminState, request: DrainRequest) -> Result<DrainStatus, Failure> {
-    if !request.force && !office.shared.shedding.is_draining() {
-        check_destination(office).await?;
+pub(super) async fn begin(admin: &AdminState, request: DrainRequest) -> Result<DrainStatus, Failure> {
+    if !request.force && !admin.shared.shedding.is_draining() {
+        check_destination(admin).await?;
     }
     tracing::info!(rate = request.rate, "draining: refusing new sessions and closing client connections");
-    set(office, Some(request));
-    status(office).await
+    set(admin, Some(request));
+    status(admin).await
 }
 
 /// Ends a drain, if there is one.
-pub(super) async fn undo(office: &AdminState) -> Result<DrainStatus, Failure> {
-    if office.shared.shedding.is_draining() {
+pub(super) async fn undo(admin: &AdminState) -> Result<DrainStatus, Failure> {
+    if admin.shared.shedding.is_draining() {
         tracing::info!("the drain was undone: accepting clients again");
     }
-    set(office, None);
-    status(office).await
+    set(admin, None);
+    status(admin).await
 }
 
-pub(super) async fn status(office: &AdminState) -> Result<DrainStatus, Failure> {
-    let report = own_status(office).await?;
+pub(super) async fn status(admin: &AdminState) -> Result<DrainStatus, Failure> {
+    let report = own_status(admin).await?;
     Ok(DrainStatus {
-        is_draining: office.shared.shedding.is_draining(),
-        connections: Closer::new(office).count_sessions().await?,
+        is_draining: admin.shared.shedding.is_draining(),
+        connections: Closer::new(admin).count_sessions().await?,
         may_lead: report.mode == Mode::Leader || report.mode == Mode::Idle && report.uptime_ms < ELECTION_MAX_MS,
     })
 }
 
 /// Carries out each drain that [`begin`] starts, until it is undone or replaced.
-pub(in crate::admin) async fn run(office: Arc<AdminState>) {
-    let mut changes = office.balancing.drain.subscribe();
+pub(in crate::admin) async fn run(admin: Arc<AdminState>) {
+    let mut changes = admin.balancing.drain.subscribe();
     loop {
         let request = *changes.borrow_and_update();
         let drain = async {
             if let Some(DrainRequest { rate, force }) = request {
-                zip(zip(close_all(&office, rate), avoid_leading(&office)), undo_if_stranded(&office, force)).await;
+                zip(zip(close_all(&admin, rate), avoid_leading(&admin)), undo_if_stranded(&admin, force)).await;
             }
             pending().await
         };
-        // The sender lives in `office`, so this cannot fail.
+        // The sender lives in `admin`, so this cannot fail.
         let _ = or(changes.changed(), drain).await;
     }
 }
 
-fn set(office: &AdminState, request: Option<DrainRequest>) {
-    office.shared.shedding.set_draining(request.is_some());
-    office.balancing.drain.send_replace(request);
+fn set(admin: &AdminState, request: Option<DrainRequest>) {
+    admin.shared.shedding.set_draining(request.is_some());
+    admin.balancing.drain.send_replace(request);
 }
 
 /// Ends the drain once the other members have failed or are draining too.
-async fn undo_if_stranded(office: &AdminState, is_forced: bool) {
-    let mut surveys = 0;
-    while !is_forced && surveys < SURVEYS_MAX {
-        if survey::members(office).await.is_ok_and(|members| plan::is_stranded(&members, own_id(office))) {
-            surveys += 1;
+async fn undo_if_stranded(admin: &AdminState, is_forced: bool) {
+    let mut polls = 0;
+    while !is_forced && polls < POLLS_MAX {
+        if poll::members(admin).await.is_ok_and(|members| plan::is_stranded(&members, own_id(admin))) {
+            polls += 1;
         } else {
-            surveys = 0;
+            polls = 0;
             sleep(DESTINATION_CHECK_INTERVAL).await;
         }
     }
     if !is_forced {
         tracing::warn!("no other member accepts clients, so the drain is undone: accepting clients again");
-        set(office, None);
+        set(admin, None);
     }
 }
 
-async fn check_destination(office: &AdminState) -> Result<(), Failure> {
+async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
     let refuse = |cause: &str| {
         let reason = format!("{cause}, so its clients would have nowhere to go. Use --force to drain it anyway");
         Err(Failure { status: StatusCode::CONFLICT, reason })
     };
-    let mode = own_status(office).await?.mode;
-    let Some(membership) = &office.config.membership else { return refuse("this is a standalone server") };
-    let (mut members, id) = (Vec::new(), own_id(office));
-    for _ in 0..SURVEYS_MAX {
-        members = survey::members(office).await?;
+    let mode = own_status(admin).await?.mode;
+    let Some(membership) = &admin.config.membership else { return refuse("this is a standalone server") };
+    let (mut members, id) = (Vec::new(), own_id(admin));
+    for _ in 0..POLLS_MAX {
+        members = poll::members(admin).await?;
         if plan::has_destination(&members, id, mode == Mode::Leader && !membership.leader_serves) {
             return Ok(());
         }
@@ -122,8 +122,8 @@ async fn check_destination(office: &AdminState) -> Result<(), Failure> {
     refuse(&format!("no other member is known to accept clients after this one is drained ({others})"))
 }
 
-async fn close_all(office: &AdminState, rate: Rate) {
-    let mut closer = Closer::new(office);
+async fn close_all(admin: &AdminState, rate: Rate) {
+    let mut closer = Closer::new(admin);
     while closer.close_any(Group::HealthChecks, usize::MAX).await.is_err() {
         closer.next_step(rate).await;
     }
@@ -154,15 +154,15 @@ async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Resul
 }
 
 /// Hands over whenever this member leads and another can.
-async fn avoid_leading(office: &AdminState) {
+async fn avoid_leading(admin: &AdminState) {
     let (mut attempts, mut pause) = (0, LEADER_CHECK_INTERVAL);
     while attempts < HANDOVERS_MAX {
-        let successors = successors(office, attempts).await.unwrap_or_default();
+        let successors = successors(admin, attempts).await.unwrap_or_default();
         if successors.is_empty() {
             sleep(LEADER_CHECK_INTERVAL).await;
             continue;
         }
-        office.shared.shedding.request_handover(successors);
+        admin.shared.shedding.request_handover(successors);
         (attempts, pause) = (attempts + 1, HANDOVER_PAUSE_MAX.min(2 * pause));
         sleep(pause).await;
     }
@@ -170,9 +170,9 @@ async fn avoid_leading(office: &AdminState) {
 }
 
 /// Returns the members that may take over, or none if this member does not lead.
-async fn successors(office: &AdminState, attempts: usize) -> Result<Vec<Sid>, Failure> {
-    if own_status(office).await?.mode != Mode::Leader {
+async fn successors(admin: &AdminState, attempts: usize) -> Result<Vec<Sid>, Failure> {
+    if own_status(admin).await?.mode != Mode::Leader {
         return Ok(Vec::new());
     }
-    Ok(plan::successors(&survey::members(office).await?, attempts).into_iter().map(Sid::new).collect())
+    Ok(plan::successors(&poll::members(admin).await?, attempts).into_iter().map(Sid::new).collect())
 }

@@ -22,7 +22,7 @@ use tree::code::Code;
 
 use crate::admin::caller::Caller;
 use crate::admin::{AdminState, own_address};
-use crate::serve::auth::ANONYMOUS_SCHEME;
+use crate::frontend::auth::ANONYMOUS_SCHEME;
 
 /// Runs changes through the blocking client. Each admin connection submits at most one at a time.
 static CHANGES: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("page", 512));
@@ -54,11 +54,11 @@ enum ChangeKind {
 }
 
 /// Applies a change. The returned JSON has the error message if it failed.
-pub(super) async fn make(office: &AdminState, caller: &Caller, mut change: Change) -> Value {
+pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change) -> Value {
     if change.user.is_empty() {
         change.user = caller.password.clone().unwrap_or_default();
     }
-    let address = own_address(&office.config.local);
+    let address = own_address(&admin.config.local);
     let (path, user) = (change.path.clone(), change.user.split(':').next().unwrap_or_default().to_owned());
     let made = CHANGES.run(move || run(address, &change)).await;
     let problem = made.unwrap_or_else(|error| Some(error.to_string()));

@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 
-use crate::serve::four_letter::report::ConnStatus;
-use crate::serve::four_letter::status_report::StatusReport;
+use crate::frontend::four_letter::report::ConnStatus;
+use crate::frontend::four_letter::status_report::StatusReport;
 
 /// Maximum number of connections listed.
 const ROWS_MAX: usize = 500;
 
 /// Lists connections by outstanding requests, then by total requests, in descending order.
 pub(super) fn list(report: &StatusReport) -> Value {
-    let mut all: Vec<&ConnStatus> = report.serve.iter().flat_map(|core| &core.conns).collect();
+    let mut all: Vec<&ConnStatus> = report.frontends.iter().flat_map(|frontend| &frontend.conns).collect();
     all.sort_unstable_by_key(|conn| Reverse((conn.queued, conn.received)));
     json!({ "total": all.len(), "connections": all.into_iter().take(ROWS_MAX).map(line).collect::<Vec<_>>() })
 }

@@ -10,10 +10,10 @@ use std::str::FromStr;
 use client::survey::ServerStats;
 use ids::Zxid;
 
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::four_letter::{mntr, report};
 use crate::mailbox::messages::Mode;
 use crate::metrics::families::{self, line};
-use crate::serve::four_letter::status_report::StatusReport;
-use crate::serve::four_letter::{mntr, report};
 
 /// Two consecutive readings of a member.
 pub struct Readings<'r> {

@@ -25,13 +25,13 @@ use tokio::time::timeout;
 use super::members::{self, MemberRow, PolledMembers, Reading};
 use super::top::TopWindow;
 use crate::admin::{AdminState, peers, query_status};
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status::FrontendStatus;
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::inspect::top::TopSamples;
 use crate::mailbox::messages::Mode;
 use crate::metrics::interval::Interval;
 use crate::metrics::{Counter, Latency, Metrics, Summary};
-use crate::serve::four_letter::command::FourLetterCommand;
-use crate::serve::four_letter::status::ServeStatus;
-use crate::serve::four_letter::status_report::StatusReport;
-use crate::serve::inspect::top::TopSamples;
 use crate::task::clock::Now;
 
 /// Poll interval while the page is not open.
@@ -71,8 +71,8 @@ impl PollInterval<'_> {
         self.rate(self.report.metrics.timed_since(self.before, latency).map_or(0, |interval| interval.count))
     }
 
-    fn sum(&self, of: impl Fn(&ServeStatus) -> usize) -> Option<f64> {
-        Some(self.report.serve.iter().map(of).sum::<usize>() as f64)
+    fn sum(&self, of: impl Fn(&FrontendStatus) -> usize) -> Option<f64> {
+        Some(self.report.frontends.iter().map(of).sum::<usize>() as f64)
     }
 }
 
@@ -109,11 +109,11 @@ const COLUMNS: [(&str, Column); 35] = [
     ("flush_p99", |look| look.timed(Latency::StageFlush, P99)),
     ("received_bytes", |look| look.counted(Counter::BytesReceived)),
     ("sent_bytes", |look| look.counted(Counter::ResponseBytes)),
-    ("connections", |look| look.sum(|core| core.connections)),
+    ("connections", |look| look.sum(|frontend| frontend.connections)),
     ("sessions", |look| Some((look.report.sessions + look.report.replica.local_sessions) as f64)),
-    ("outstanding", |look| look.sum(|core| core.in_process)),
-    ("watches", |look| look.sum(|core| core.watch_count)),
-    ("not_read", |look| look.sum(|core| core.not_read)),
+    ("outstanding", |look| look.sum(|frontend| frontend.in_process)),
+    ("watches", |look| look.sum(|frontend| frontend.watch_count)),
+    ("not_read", |look| look.sum(|frontend| frontend.not_read)),
     ("nodes", |look| Some(look.report.summary.node_count as f64)),
     ("data_bytes", |look| Some(look.report.data_bytes as f64)),
     ("lag_ms", |look| {
@@ -163,13 +163,14 @@ impl PageHistory {
     }
 
     fn is_open(&self) -> bool {
-        self.state().last_request.is_some_and(|asked| asked.elapsed() < VIEWER_TIMEOUT)
+        self.state().last_request.is_some_and(|requested_at| requested_at.elapsed() < VIEWER_TIMEOUT)
     }
 
     /// Returns the other members that the next poll reads.
     fn members_to_poll(&self, config: &Config) -> Vec<(Sid, Address)> {
         let state = self.state();
-        let was_open = state.last_request.is_some_and(|asked| asked.elapsed().as_millis() < RETENTION_MS as u128);
+        let was_open =
+            state.last_request.is_some_and(|requested_at| requested_at.elapsed().as_millis() < RETENTION_MS as u128);
         state.report.as_ref().filter(|_| was_open).map(|report| peers::addresses(config, report)).unwrap_or_default()
     }
 
@@ -244,15 +245,15 @@ fn server(report: &StatusReport, uptime: Duration) -> Value {
 }
 
 /// Polls the server and the other members until the process exits.
-pub async fn poll_server(office: Arc<AdminState>) {
-    let record = &office.record;
+pub async fn poll_server(admin: Arc<AdminState>) {
+    let record = &admin.record;
     let started = Instant::now();
     let mut before: Option<(Instant, Metrics)> = None;
     loop {
         let began = Instant::now();
         // All members are read at the same time, so that their figures and zxids can be compared.
-        let others = tokio::spawn(members::poll(record.members_to_poll(&office.config)));
-        let report = query_status(&office, FourLetterCommand::Page).await;
+        let others = tokio::spawn(members::poll(record.members_to_poll(&admin.config)));
+        let report = query_status(&admin, FourLetterCommand::Page).await;
         let now = Now::read();
         let mut readings = others.await.unwrap_or_default();
         {
@@ -260,9 +261,9 @@ pub async fn poll_server(office: Arc<AdminState>) {
             match report {
                 Some(mut report) => {
                     let mut seen = TopSamples::default();
-                    report.serve.iter_mut().for_each(|core| seen.merge(mem::take(&mut core.seen)));
+                    report.frontends.iter_mut().for_each(|frontend| seen.merge(mem::take(&mut frontend.seen)));
                     state.top.add(seen, now.instant);
-                    readings.push(Reading::own(&office.config, &report, now));
+                    readings.push(Reading::own(&admin.config, &report, now));
                     let members = state.members.record_round(readings);
                     if let Some((then, metrics)) = &before {
                         state.add(&report, metrics, members, now.instant - *then, now.wall.to_i64());

@@ -4,17 +4,17 @@
 let rejection = '';
 
 /**
- * Requests `/page/NAME` and returns the JSON response. Uses POST if `question` is given.
+ * Requests `/page/NAME` and returns the JSON response. Uses POST if `request` is given.
  * @template T
  * @param {string} name
- * @param {object} [question]
+ * @param {object} [request]
  * @returns {Promise<T>}
  */
-async function ask(name, question) {
+async function ask(name, request) {
   if (rejection) throw new Error(rejection);
-  const post = { method: 'POST', headers: { 'content-type': 'application/json', 'ringkeeper-page': '1' }, body: JSON.stringify(question) };
+  const post = { method: 'POST', headers: { 'content-type': 'application/json', 'ringkeeper-page': '1' }, body: JSON.stringify(request) };
   // fetch refuses a relative URL if the page's own URL contains a password.
-  const answer = await fetch(`${location.origin}/page/${name}`, { signal: AbortSignal.timeout(PATIENCE_MS), ...(question ? post : {}) });
+  const answer = await fetch(`${location.origin}/page/${name}`, { signal: AbortSignal.timeout(PATIENCE_MS), ...(request ? post : {}) });
   if (answer.status === 401) rejection = 'The server no longer accepts your credentials. Reload the page to log in again.';
   if (!answer.ok) throw new Error(await answer.text());
   return answer.json();

@@ -19,9 +19,9 @@ use serde_json::{Value, json};
 use super::figures::{self, FIGURES, Readings, metric, zxid};
 use crate::admin::own_address;
 use crate::admin::peers::{self, addresses, ensemble, members};
+use crate::frontend::four_letter::status::LearnerStatus;
+use crate::frontend::four_letter::status_report::StatusReport;
 use crate::mailbox::messages::Mode;
-use crate::serve::four_letter::status::LearnerStatus;
-use crate::serve::four_letter::status_report::StatusReport;
 use crate::task::clock::Now;
 
 /// A reading of another member sends `srvr` and `mntr`.
@@ -190,19 +190,19 @@ pub fn all(config: &Config, report: &StatusReport, heard: &PolledMembers) -> Val
         return heard.last.values().map(polled).collect();
     }
     let known = Address { host: "".into(), port: own_address(&config.local).port };
-    let facts = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
-    let facts: BTreeMap<Sid, &LearnerStatus> = facts.map(|facts| (facts.sid, facts)).collect();
-    let asked: BTreeSet<Sid> = addresses(config, report).into_iter().map(|(sid, _)| sid).collect();
+    let learners = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
+    let learners: BTreeMap<Sid, &LearnerStatus> = learners.map(|status| (status.sid, status)).collect();
+    let reachable: BTreeSet<Sid> = addresses(config, report).into_iter().map(|(sid, _)| sid).collect();
     let members = members(config, report).into_iter().map(|(sid, spec)| {
-        let unknown = || json!({ "cannot_be_asked": !asked.contains(&sid) });
+        let unknown = || json!({ "cannot_be_asked": !reachable.contains(&sid) });
         let mut member = heard.last.get(&sid).map_or_else(unknown, polled);
         member["id"] = json!(sid.to_u64());
         member["address"] = json!(client_address(&spec, &known).to_string());
         member["is_observer"] = json!(spec.is_observer);
-        if let Some(facts) = facts.get(&sid).filter(|_| report.mode == Mode::Leader) {
-            member["state"] = json!(facts.state.name());
-            member["lag_ms"] = json!(facts.lag_ms);
-            member["lag_zxids"] = json!(facts.lag_zxids);
+        if let Some(status) = learners.get(&sid).filter(|_| report.mode == Mode::Leader) {
+            member["state"] = json!(status.state.name());
+            member["lag_ms"] = json!(status.lag_ms);
+            member["lag_zxids"] = json!(status.lag_zxids);
         }
         member
     });

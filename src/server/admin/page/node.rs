@@ -15,8 +15,8 @@ use tree::stat::Stat;
 
 use crate::admin::caller::Caller;
 use crate::admin::{AdminState, QUERY_TIMEOUT};
-use crate::serve::auth::{AuthOutcome, authenticate};
-use crate::serve::inspect::browse::{NodeQuery, NodeView};
+use crate::frontend::auth::{AuthOutcome, authenticate};
+use crate::frontend::inspect::browse::{NodeQuery, NodeView};
 
 /// Maximum number of bytes displayed for binary data.
 const BINARY_LEN_MAX: usize = 1024;
@@ -38,11 +38,11 @@ pub(super) struct NodeRequest {
 }
 
 /// Returns the requested node, or an error message, as JSON.
-pub(super) async fn get(office: &AdminState, caller: &Caller, question: NodeRequest) -> Value {
-    let NodeRequest { path, after, part, user } = question;
-    let latest = office.reloads.latest();
-    let auth = &latest.as_deref().unwrap_or(&office.config).local.auth;
-    let mut who = match &*user {
+pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeRequest) -> Value {
+    let NodeRequest { path, after, part, user } = request;
+    let latest = admin.reloads.latest();
+    let auth = &latest.as_deref().unwrap_or(&admin.config).local.auth;
+    let mut identities = match &*user {
         "" => Vec::new(),
         user => match authenticate(auth, "digest", Some(user.as_bytes())) {
             AuthOutcome::Added(identities) => identities,
@@ -51,8 +51,8 @@ pub(super) async fn get(office: &AdminState, caller: &Caller, question: NodeRequ
             }
         },
     };
-    who.extend(caller.identities.iter().filter(|identity| &*identity.scheme != "ip").cloned());
-    match timeout(QUERY_TIMEOUT, office.views.request(NodeQuery { path, who, after, part })).await {
+    identities.extend(caller.identities.iter().filter(|identity| &*identity.scheme != "ip").cloned());
+    match timeout(QUERY_TIMEOUT, admin.node_queries.request(NodeQuery { path, identities, after, part })).await {
         Ok(Some(Ok(shown))) => node(&shown),
         Ok(Some(Err(code))) => json!({ "problem": problem(code) }),
         Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),

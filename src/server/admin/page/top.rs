@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use ids::SessionId;
 use serde_json::{Value, json};
 
-use crate::serve::inspect::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, parent};
+use crate::frontend::inspect::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, parent};
 
 /// The period over which samples are summed.
 const WINDOW: Duration = Duration::from_secs(60);

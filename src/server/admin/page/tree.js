@@ -91,9 +91,9 @@ class Tree {
   /** @param {string} after */
   async show(after) {
     const { path } = this;
-    const question = { path, after, part: this.field('part').value, user: this.field('user').value };
+    const request = { path, after, part: this.field('part').value, user: this.field('user').value };
     /** @type {Shown | { problem: string }} */
-    const shown = await ask('node', question).catch((error) => ({ problem: String(error.message) }));
+    const shown = await ask('node', request).catch((error) => ({ problem: String(error.message) }));
     // The user may have navigated to another node during the request.
     if (path !== this.path) return;
     say(find('#problem', HTMLElement), shown.problem ?? '');

@@ -68,9 +68,9 @@ pub(crate) struct Shedding {
 }
 
 impl Shedding {
-    pub(super) fn new(serve_cores: usize) -> Shedding {
+    pub(super) fn new(frontend_count: usize) -> Shedding {
         Shedding {
-            orders: (0..serve_cores).map(|_| RequestChannel::default()).collect(),
+            orders: (0..frontend_count).map(|_| RequestChannel::default()).collect(),
             is_draining: AtomicBool::new(false),
             successors: Mutex::default(),
             recent: Mutex::default(),

@@ -6,7 +6,7 @@ use super::*;
 fn turns_that_are_ready_together_share_one_flush() {
     run(|| async {
         let ((to_link, from_replica), (to_replica, inlet)) = (near(Rc::default()), near(Rc::default()));
-        let (ends, stop) = (LinkEnds { from_replica, to_replica, relief: Rc::default() }, Stop::default());
+        let (ends, stop) = (LinkEnds { from_replica, to_replica, mailbox_room: Rc::default() }, Stop::default());
         let links = Rc::new(Links::new(loopback(), ends, stop.clone()));
         links.spawn();
         let (mut left, mut right) = (Member { links, inlet, heard: VecDeque::new(), stop }, Member::listening().await);

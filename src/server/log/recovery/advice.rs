@@ -22,11 +22,11 @@ pub struct DirAdvice<'a> {
 
 impl DirAdvice<'_> {
     /// Returns the complete message for a mismatch.
-    pub fn on(self, misfit: &DirMismatch) -> String {
+    pub fn on(self, mismatch: &DirMismatch) -> String {
         let local = &self.config.local;
         let (data, log) = (local.data_dir.display(), local.data_log_dir.display());
         let repair = self.repair_command();
-        match misfit {
+        match mismatch {
             DirMismatch::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
             DirMismatch::SharedLog { original } => self.on_shared_log(original),
             DirMismatch::OlderCopy { original } => format!(

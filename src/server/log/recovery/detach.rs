@@ -63,8 +63,8 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let last = tree.last_zxid();
     let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
     if last < known.reached_as_standalone() {
-        let misfit = DirMismatch::OldLog { ends: last, reached: known.reached };
-        return Err(RunError::DataDirectory(advice.on(&misfit).into()));
+        let mismatch = DirMismatch::OldLog { ends: last, reached: known.reached };
+        return Err(RunError::DataDirectory(advice.on(&mismatch).into()));
     }
     let went_on = Some(last.max(known.skip_to));
     import::write(&OsDisk::new(), &import::begin(config)?, config, &mut tree, epochs, went_on).await?;
@@ -89,13 +89,13 @@ async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
     // A copy of any member may become any member, so the member number is not compared.
     let standalone = Config { membership: None, ..config.clone() };
     let finding = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
-    let problem = match &finding.misfit {
+    let problem = match &finding.mismatch {
         None if finding.is_new => format!(
             "there is no data in {}: copy the dataDir and the dataLogDir of the original first",
             config.local.data_dir.display()
         ),
         None | Some(DirMismatch::OlderCopy { .. }) => return Ok(finding),
-        Some(misfit) => DirAdvice { config, paths: &finding.paths }.on(misfit),
+        Some(mismatch) => DirAdvice { config, paths: &finding.paths }.on(mismatch),
     };
     Err(RunError::DataDirectory(problem.into()))
 }

@@ -46,7 +46,7 @@ pub struct DirCheck<D: Disk = OsDisk> {
     /// Whether there is neither data nor log.
     pub is_new: bool,
     /// The reason why a server must not start, if any.
-    pub misfit: Option<DirMismatch>,
+    pub mismatch: Option<DirMismatch>,
 }
 
 /// What is wrong with the directories.
@@ -85,9 +85,9 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Res
     let remembered = epochs::open_register(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
     let paths = first.with_generation(remembered.and_then(|(_, record)| record).map_or(0, |record| record.generation));
     let search = Search { disk, config, paths: &paths, identity: kept.identity.as_ref() };
-    let misfit = search.mismatch().await?;
-    let is_new = kept.identity.is_none() && misfit.is_none() && !search.has_data();
-    Ok(DirCheck { kept, is_new, misfit, paths })
+    let mismatch = search.mismatch().await?;
+    let is_new = kept.identity.is_none() && mismatch.is_none() && !search.has_data();
+    Ok(DirCheck { kept, is_new, mismatch, paths })
 }
 
 /// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
@@ -330,7 +330,7 @@ mod tests {
             let disk = OsDisk::new();
             drop(Register::open(&disk, &paths.identity()).await.unwrap());
             let finding = check(&disk, &config, &paths).await.unwrap();
-            assert_eq!((finding.misfit, finding.is_new), (None, true));
+            assert_eq!((finding.mismatch, finding.is_new), (None, true));
         });
     }
 }

@@ -14,8 +14,8 @@ use super::data_paths::DataPaths;
 use super::read_ahead::LoadThreads;
 use super::{load, replay};
 use crate::error::RunError;
+use crate::frontend::settings::tree_options;
 use crate::mailbox::messages::READ_MAX_BYTES;
-use crate::serve::settings::tree_options;
 
 /// How long recovery took, and how many transactions it replayed.
 #[derive(Clone, Copy, Debug, Default)]

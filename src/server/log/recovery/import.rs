@@ -27,8 +27,8 @@ use super::identity::{Identity, IdentityFile};
 use super::repair::first_unused_zxid;
 use super::{copy, dir_check, lock};
 use crate::error::RunError;
+use crate::frontend::settings::tree_options;
 use crate::replica::snapshots::{SnapshotBody, metadata};
-use crate::serve::settings::tree_options;
 
 /// Imports the state that `read` returns as the data of the server with this configuration. Neither ZooKeeper nor
 /// Ringkeeper may be running.

@@ -90,9 +90,9 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
         return Err(nothing());
     }
     let _locks = lock(&first, config)?;
-    let DirCheck { paths, mut kept, misfit, is_new } = dir_check::check(&disk, config, &first).await?;
+    let DirCheck { paths, mut kept, mismatch, is_new } = dir_check::check(&disk, config, &first).await?;
     let case = DirRepair { disk: &disk, advice: DirAdvice { config, paths: &paths } };
-    match &misfit {
+    match &mismatch {
         None if is_new => Err(nothing()),
         Some(DirMismatch::LogGone) => {
             let from = case.newest_snapshot().await?;
@@ -106,7 +106,7 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
             case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree).await
         }
         None | Some(DirMismatch::OlderCopy { .. }) => case.cut(&mut kept, agree).await,
-        Some(misfit) => Err(RunError::DataDirectory(case.advice.on(misfit).into())),
+        Some(mismatch) => Err(RunError::DataDirectory(case.advice.on(mismatch).into())),
     }
 }
 

@@ -25,14 +25,14 @@ pub enum ForwardedOp {
     /// A client closes its session.
     Close {
         /// The request to answer.
-        asked: ReplyTo,
+        reply_to: ReplyTo,
         /// The client's request number.
         cxid: Xid,
     },
     /// A new session, or a local one that becomes global.
     CreateSession {
         /// The handshake to answer. `None` for a local session.
-        asked: Option<ReplyTo>,
+        reply_to: Option<ReplyTo>,
         /// The session timeout in ms.
         timeout_ms: i32,
     },
@@ -46,10 +46,10 @@ impl ForwardedOp {
         }
     }
 
-    fn asked(&self) -> Option<ReplyTo> {
+    fn reply_to(&self) -> Option<ReplyTo> {
         match self {
-            ForwardedOp::Write(Write { asked, .. }) | ForwardedOp::Close { asked, .. } => Some(*asked),
-            ForwardedOp::CreateSession { asked, .. } => *asked,
+            ForwardedOp::Write(Write { reply_to, .. }) | ForwardedOp::Close { reply_to, .. } => Some(*reply_to),
+            ForwardedOp::CreateSession { reply_to, .. } => *reply_to,
         }
     }
 }
@@ -114,13 +114,13 @@ impl Clients {
     /// Takes the connections that wait for a revalidation.
     pub fn take_attaching(&mut self) -> Vec<ClientConn> {
         let mut attaching: Vec<_> = self.revalidating.drain().flat_map(|(_, all)| all).map(|one| one.origin).collect();
-        attaching.sort_unstable_by_key(|origin| (origin.core, origin.conn.slot));
+        attaching.sort_unstable_by_key(|origin| (origin.frontend, origin.conn.slot));
         attaching
     }
 
     /// Returns the sessions whose handshake waits for their creation.
     pub fn opening(&self) -> Vec<SessionId> {
-        let is_handshake = |op: &ForwardedOp| matches!(op, ForwardedOp::CreateSession { asked: Some(_), .. });
+        let is_handshake = |op: &ForwardedOp| matches!(op, ForwardedOp::CreateSession { reply_to: Some(_), .. });
         let opening = self.forwarded.iter().filter(|(_, ops)| ops.front().is_some_and(|(_, op)| is_handshake(op)));
         let mut opening: Vec<SessionId> = opening.map(|(session, _)| *session).collect();
         opening.sort_unstable_by_key(|session| session.to_i64());
@@ -129,7 +129,7 @@ impl Clients {
 
     /// Forgets the forwarded requests of a session, and returns those that a client waits for.
     pub fn discard_forwarded(&mut self, session: SessionId) -> Vec<ReplyTo> {
-        self.forwarded.remove(&session).into_iter().flatten().filter_map(|(_, op)| op.asked()).collect()
+        self.forwarded.remove(&session).into_iter().flatten().filter_map(|(_, op)| op.reply_to()).collect()
     }
 
     /// Whether any forwarded request is pending.
@@ -146,7 +146,7 @@ impl Clients {
         if waiting.is_empty() {
             self.forwarded.remove(&session);
         }
-        Match::Oldest(op.asked())
+        Match::Oldest(op.reply_to())
     }
 
     /// Returns the cxids of a session's forwarded requests, oldest first.

@@ -8,7 +8,7 @@
 //! notification is dropped. The connection is closed if a length is invalid, or if the initial message or the rest of a
 //! message does not arrive in time.
 //!
-//! `zab::switchboard` decides which member connects to which, and `zab::election` interprets the votes.
+//! `zab::manager` decides which member connects to which, and `zab::election` interprets the votes.
 
 use std::collections::BTreeMap;
 
@@ -49,12 +49,12 @@ pub struct ElectionConnection {
 pub type ElectionConnections = BTreeMap<SocketId, ElectionConnection>;
 
 /// Creates the switchboard for this ensemble.
-pub fn switchboard(me: Sid, config: &EnsembleConfig, now: Millis) -> ElectionConnManager {
-    let mut switchboard = ElectionConnManager::new(me, DialTiming::default());
+pub fn manager(me: Sid, config: &EnsembleConfig, now: Millis) -> ElectionConnManager {
+    let mut manager = ElectionConnManager::new(me, DialTiming::default());
     let mut out = Vec::new();
-    switchboard.on_config(config, None, now, &mut out);
+    manager.on_config(config, None, now, &mut out);
     assert!(out.is_empty(), "the initial configuration causes no switchboard actions");
-    switchboard
+    manager
 }
 
 impl Replica {
@@ -64,21 +64,21 @@ impl Replica {
         if self.member_mut().is_stopping {
             return;
         }
-        self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_send(to, notification, clock, out));
+        self.drive_manager(now, |manager, clock, out| manager.on_send(to, notification, clock, out));
     }
 
     pub(super) fn connect_all(&mut self, now: Now) {
-        self.drive_switchboard(now, |switchboard, clock, out| switchboard.connect_all(clock, out));
+        self.drive_manager(now, |manager, clock, out| manager.connect_all(clock, out));
     }
 
     pub(super) fn tick_election_port(&mut self, now: Now) {
         self.update_looking(now);
         self.close_timed_out_connections(now);
-        self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_tick(clock, out));
+        self.drive_manager(now, |manager, clock, out| manager.on_tick(clock, out));
     }
 
     /// Passes an input to the switchboard and executes the resulting actions.
-    pub(super) fn drive_switchboard(
+    pub(super) fn drive_manager(
         &mut self,
         now: Now,
         input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>),
@@ -86,26 +86,26 @@ impl Replica {
         let member = self.member_mut();
         let mut out = Vec::new();
         let clock = member.now(now);
-        input(&mut member.switchboard, clock, &mut out);
+        input(&mut member.manager, clock, &mut out);
         for action in out {
-            self.run_switchboard_action(action, now);
+            self.run_manager_action(action, now);
         }
     }
 
-    fn run_switchboard_action(&mut self, action: ElectionConnAction, now: Now) {
+    fn run_manager_action(&mut self, action: ElectionConnAction, now: Now) {
         let member = self.member_mut();
         match action {
             ElectionConnAction::Dial { sid, address } => {
                 tracing::debug!(member = sid.to_u64(), "connecting to an election port");
                 let socket = member.connections.next_id();
                 let name = format!("{}:{}", address.host, address.port).into();
-                let ballot = ElectionConnection {
+                let connection = ElectionConnection {
                     is_introduced: true,
                     name,
                     dialled: Some(sid),
                     ..ElectionConnection::default()
                 };
-                member.election_connections.insert(socket, ballot);
+                member.election_connections.insert(socket, connection);
                 let timeout_ms = member.dial_timeout_ms;
                 member.link.post(ToLink::Dial {
                     socket,
@@ -141,11 +141,15 @@ impl Replica {
     /// Handles an incoming connection on the election port.
     pub(super) fn on_election_accepted(&mut self, socket: SocketId, name: Box<str>, now: Now) {
         let member = self.member_mut();
-        let ballot = ElectionConnection { name, owes_since: Some(member.now(now)), ..ElectionConnection::default() };
-        member.election_connections.insert(socket, ballot);
+        let connection =
+            ElectionConnection { name, owes_since: Some(member.now(now)), ..ElectionConnection::default() };
+        member.election_connections.insert(socket, connection);
         // Socket ids are in arrival order, so the first is the oldest.
-        let mut mute =
-            member.election_connections.iter().filter(|(_, ballot)| !ballot.is_introduced).map(|(socket, _)| *socket);
+        let mut mute = member
+            .election_connections
+            .iter()
+            .filter(|(_, connection)| !connection.is_introduced)
+            .map(|(socket, _)| *socket);
         if let Some(oldest) = mute.next()
             && mute.count() >= UNIDENTIFIED_MAX
         {
@@ -155,42 +159,38 @@ impl Replica {
 
     /// Handles an established outgoing connection.
     pub(super) fn on_election_opened(&mut self, socket: SocketId, now: Now) {
-        let ballot = self.member_mut().election_connections.get_mut(&socket);
-        if let Some(ballot) = ballot
-            && let Some(sid) = ballot.dialled.take()
+        let connection = self.member_mut().election_connections.get_mut(&socket);
+        if let Some(connection) = connection
+            && let Some(sid) = connection.dialled.take()
         {
-            let name = ballot.name.clone();
+            let name = connection.name.clone();
             let member = self.member_mut();
-            if !member.switchboard.is_hanging_up(sid) {
+            if !member.manager.is_hanging_up(sid) {
                 member.connections.unreached.on_reached(&name);
             }
-            self.drive_switchboard(now, |switchboard, clock, out| {
-                switchboard.on_dialled(sid, conn_of(socket), clock, out)
-            });
+            self.drive_manager(now, |manager, clock, out| manager.on_dialled(sid, conn_of(socket), clock, out));
         }
     }
 
     /// Called when all queued bytes of a connection have been sent.
     pub(super) fn on_election_drained(&mut self, socket: SocketId, now: Now) {
-        self.drive_switchboard(now, |switchboard, _, out| switchboard.on_written(conn_of(socket), out));
+        self.drive_manager(now, |manager, _, out| manager.on_written(conn_of(socket), out));
     }
 
     /// Handles a connection that was lost or could not be established.
     pub(super) fn on_election_closed(&mut self, socket: SocketId, reason: &str, now: Now) {
-        let Some(ballot) = self.member_mut().election_connections.remove(&socket) else { return };
-        tracing::debug!(peer = &*ballot.name, "an election connection was closed");
-        match ballot.dialled {
+        let Some(connection) = self.member_mut().election_connections.remove(&socket) else { return };
+        tracing::debug!(peer = &*connection.name, "an election connection was closed");
+        match connection.dialled {
             Some(sid) => {
-                self.log_unreachable(sid, MemberPort::Election, &ballot.name, reason, now);
-                self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_dial_failed(sid, clock, out));
+                self.log_unreachable(sid, MemberPort::Election, &connection.name, reason, now);
+                self.drive_manager(now, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
             }
             None => {
-                let sid = self.member_mut().switchboard.sid_of(conn_of(socket));
-                self.drive_switchboard(now, |switchboard, clock, out| {
-                    switchboard.on_closed(conn_of(socket), clock, out)
-                });
-                if let Some(sid) = sid.filter(|sid| self.member_mut().switchboard.is_hanging_up(*sid)) {
-                    self.log_unreachable(sid, MemberPort::Election, &ballot.name, HANGS_UP, now);
+                let sid = self.member_mut().manager.sid_of(conn_of(socket));
+                self.drive_manager(now, |manager, clock, out| manager.on_closed(conn_of(socket), clock, out));
+                if let Some(sid) = sid.filter(|sid| self.member_mut().manager.is_hanging_up(*sid)) {
+                    self.log_unreachable(sid, MemberPort::Election, &connection.name, HANGS_UP, now);
                 }
             }
         }
@@ -200,49 +200,49 @@ impl Replica {
     pub(super) fn on_election_bytes(&mut self, socket: SocketId, bytes: &Bytes, now: Now) {
         let member = self.member_mut();
         member.link.post(ToLink::Taken { socket, len: bytes.len() });
-        let Some(ballot) = member.election_connections.get_mut(&socket) else { return };
-        ballot.received.extend_from_slice(bytes);
+        let Some(connection) = member.election_connections.get_mut(&socket) else { return };
+        connection.received.extend_from_slice(bytes);
         if let Err(problem) = self.read_election_messages(socket, now) {
-            if let Some(ballot) = self.member_mut().election_connections.get(&socket) {
-                tracing::error!(peer = &*ballot.name, "closing an election connection: {problem}");
+            if let Some(connection) = self.member_mut().election_connections.get(&socket) {
+                tracing::error!(peer = &*connection.name, "closing an election connection: {problem}");
             }
             return self.close_election_connection(socket, now);
         }
         let member = self.member_mut();
         let clock = member.now(now);
-        if let Some(ballot) = member.election_connections.get_mut(&socket) {
-            let is_owing = !ballot.is_introduced || !ballot.received.is_empty();
-            ballot.owes_since = is_owing.then(|| ballot.owes_since.unwrap_or(clock));
+        if let Some(connection) = member.election_connections.get_mut(&socket) {
+            let is_owing = !connection.is_introduced || !connection.received.is_empty();
+            connection.owes_since = is_owing.then(|| connection.owes_since.unwrap_or(clock));
         }
     }
 
     /// Closes a connection whose peer is silent or violates the protocol.
     pub(super) fn close_election_connection(&mut self, socket: SocketId, now: Now) {
         let member = self.member_mut();
-        let Some(ballot) = member.election_connections.remove(&socket) else { return };
-        tracing::debug!(peer = &*ballot.name, "closing an election connection");
+        let Some(connection) = member.election_connections.remove(&socket) else { return };
+        tracing::debug!(peer = &*connection.name, "closing an election connection");
         member.link.post(ToLink::Close { socket, finish: false });
-        self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_closed(conn_of(socket), clock, out));
+        self.drive_manager(now, |manager, clock, out| manager.on_closed(conn_of(socket), clock, out));
     }
 
     /// Handles all complete messages in the connection's buffer.
     fn read_election_messages(&mut self, socket: SocketId, now: Now) -> Result<(), String> {
-        while let Some(ballot) = self.member_mut().election_connections.get_mut(&socket) {
-            if !ballot.is_introduced {
-                match split_initial(&ballot.received).map_err(|error| error.to_string())? {
+        while let Some(connection) = self.member_mut().election_connections.get_mut(&socket) {
+            if !connection.is_introduced {
+                match split_initial(&connection.received).map_err(|error| error.to_string())? {
                     Initial::Partial { .. } => return Ok(()),
                     Initial::Whole { message, len } => {
-                        (ballot.is_introduced, ballot.owes_since) = (true, None);
-                        drop(ballot.received.split_to(len));
+                        (connection.is_introduced, connection.owes_since) = (true, None);
+                        drop(connection.received.split_to(len));
                         self.on_initial_message(socket, message, now)?;
                     }
                 }
                 continue;
             }
-            match proto::election::split_notification(&ballot.received).map_err(|error| error.to_string())? {
+            match proto::election::split_notification(&connection.received).map_err(|error| error.to_string())? {
                 Split::Frame { body_len } => {
-                    let framed = ballot.received.split_to(frame::HEADER_LEN + body_len);
-                    ballot.owes_since = None;
+                    let framed = connection.received.split_to(frame::HEADER_LEN + body_len);
+                    connection.owes_since = None;
                     self.on_notification_frame(socket, &framed[frame::HEADER_LEN..], now);
                 }
                 Split::Partial { .. } => return Ok(()),
@@ -255,20 +255,20 @@ impl Replica {
         let id = message.sid;
         let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;
         self.member_mut().redial.on_introduced(sid);
-        self.drive_switchboard(now, |switchboard, clock, out| {
-            switchboard.on_accepted(conn_of(socket), sid, advertised, clock, out);
+        self.drive_manager(now, |manager, clock, out| {
+            manager.on_accepted(conn_of(socket), sid, advertised, clock, out);
         });
         Ok(())
     }
 
     fn on_notification_frame(&mut self, socket: SocketId, body: &[u8], now: Now) {
-        let switchboard = &mut self.member_mut().switchboard;
-        let Some(from) = switchboard.sid_of(conn_of(socket)) else { return };
+        let manager = &mut self.member_mut().manager;
+        let Some(from) = manager.sid_of(conn_of(socket)) else { return };
         let wire = decode_notification(body).ok();
         if let Some((term, stall)) = wire.as_ref().and_then(to_heartbeat) {
             return self.on_heartbeat(from, term, stall, now);
         }
-        switchboard.on_heard(conn_of(socket));
+        manager.on_heard(conn_of(socket));
         let Some(notification) = wire.as_ref().and_then(to_notification) else {
             return tracing::debug!(from = from.to_u64(), "ignoring an invalid notification");
         };
@@ -282,7 +282,7 @@ impl Replica {
         let member = self.member_mut();
         let is_looking = member.peer.election().state() == PeerState::Looking;
         if std::mem::replace(&mut member.is_looking, is_looking) != is_looking {
-            self.drive_switchboard(now, |switchboard, clock, out| switchboard.on_looking(is_looking, clock, out));
+            self.drive_manager(now, |manager, clock, out| manager.on_looking(is_looking, clock, out));
         }
     }
 }

@@ -64,8 +64,8 @@ pub(super) fn restored_data_refusal(leader: Sid) -> String {
 }
 
 /// Logs a protocol event.
-pub(super) fn log_event(news: &ZabEvent) {
-    match news {
+pub(super) fn log_event(event: &ZabEvent) {
+    match event {
         ZabEvent::Looking { last, epoch } => tracing::info!(%last, epoch = epoch.to_u32(), "looking for a leader"),
         ZabEvent::Abstains { because: Some(owner) } => tracing::warn!(
             owner = owner.to_u64(),

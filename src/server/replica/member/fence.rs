@@ -43,7 +43,7 @@ pub struct FencedReplies {
 #[derive(Clone, Copy, Debug)]
 pub enum ResumeReply {
     /// A client of this server now owns the session.
-    Attached(ClientConn),
+    SessionGranted(ClientConn),
     /// The result of a learner's revalidation.
     Revalidated {
         /// The learner's link.
@@ -118,7 +118,7 @@ impl Replica {
         while let Some((_, session, reply)) = self.member_mut().fenced.waiting.pop_front_if(|next| next.0 == fence.zxid)
         {
             match reply {
-                ResumeReply::Attached(origin) => self.attach_after(Some(fence.zxid), session, origin),
+                ResumeReply::SessionGranted(origin) => self.attach_after(Some(fence.zxid), session, origin),
                 ResumeReply::Revalidated { .. } => self.send_resume_reply(session, reply),
             }
         }
@@ -126,7 +126,7 @@ impl Replica {
 
     fn send_resume_reply(&mut self, session: SessionId, reply: ResumeReply) {
         match reply {
-            ResumeReply::Attached(origin) => self.attach_after(None, session, origin),
+            ResumeReply::SessionGranted(origin) => self.attach_after(None, session, origin),
             ResumeReply::Revalidated { link, resumption, is_valid } => {
                 // The session may have moved on while the reply waited. The learner then had no connection to close.
                 let has_moved_on = self.owners.get(&session) != Some(&SessionOwner::There(link));

@@ -74,8 +74,8 @@ impl Replica {
         }
         let mut sockets = Vec::new();
         for (sid, _) in partners {
-            self.drive_switchboard(now, |switchboard, clock, out| {
-                sockets.extend(switchboard.keep_connected(sid, clock, out).map(|conn| SocketId::from_u64(conn.0)));
+            self.drive_manager(now, |manager, clock, out| {
+                sockets.extend(manager.keep_connected(sid, clock, out).map(|conn| SocketId::from_u64(conn.0)));
             });
         }
         self.member_mut().prepare_heartbeat(sockets);

@@ -142,11 +142,16 @@ impl Replica {
         let late: Vec<SocketId> = mute.map(|(_, socket)| socket).collect();
         let hello_ms = member.hello_ms;
         let patience_ms =
-            |ballot: &ElectionConnection| if ballot.is_introduced { IDENTIFY_TIMEOUT_MS } else { hello_ms };
-        let owes =
-            |ballot: &ElectionConnection| ballot.owes_since.is_some_and(|since| is_late(since, patience_ms(ballot)));
-        let ballots: Vec<SocketId> =
-            member.election_connections.iter().filter(|(_, ballot)| owes(ballot)).map(|(socket, _)| *socket).collect();
+            |connection: &ElectionConnection| if connection.is_introduced { IDENTIFY_TIMEOUT_MS } else { hello_ms };
+        let owes = |connection: &ElectionConnection| {
+            connection.owes_since.is_some_and(|since| is_late(since, patience_ms(connection)))
+        };
+        let ballots: Vec<SocketId> = member
+            .election_connections
+            .iter()
+            .filter(|(_, connection)| owes(connection))
+            .map(|(socket, _)| *socket)
+            .collect();
         for socket in late {
             self.close_unidentified(socket, now);
         }

@@ -157,7 +157,7 @@ impl Replica {
 
     fn order_forwarded(&mut self, decoded: &Request<'_>, request: &ForwardedRequest, now: Now) {
         let order = RequestSource {
-            asked: None,
+            reply_to: None,
             session: request.session,
             cxid: request.cxid,
             identities: request.identities.as_deref().unwrap_or_default(),

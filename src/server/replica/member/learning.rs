@@ -22,7 +22,7 @@ use super::Member;
 use super::clients::{Attaching, Clients, ForwardedOp, Match};
 use super::fence::FencedReplies;
 use super::sync::SyncWaiter;
-use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToReplica, ToServe, Write};
+use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica, Write};
 use crate::replica::{Replica, Resumption, SessionOwner};
 
 impl Member {
@@ -53,9 +53,9 @@ impl Member {
     }
 
     /// Asks the leader to create a session: a new one that a client waits for, or a local one being upgraded.
-    pub(super) fn forward_session(&mut self, session: SessionId, timeout_ms: i32, asked: Option<ReplyTo>) {
+    pub(super) fn forward_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
         self.clients.timeouts.insert(session, timeout_ms);
-        self.clients.add_forwarded(session, ForwardedOp::CreateSession { asked, timeout_ms }, self.clock_read_at);
+        self.clients.add_forwarded(session, ForwardedOp::CreateSession { reply_to, timeout_ms }, self.clock_read_at);
         let (opcode, body) = (OpCode::CreateSession.to_wire(), timeout_ms.to_be_bytes().to_vec().into());
         self.forward(ForwardedRequest { session, cxid: Xid::new(0), opcode, body, identities: None });
     }
@@ -69,20 +69,23 @@ impl Replica {
         }
         match message {
             ToReplica::Write(write) => self.forward_write(write),
-            ToReplica::Open { asked, timeout_ms, seen } => {
+            ToReplica::Open { reply_to, timeout_ms, seen } => {
                 if self.is_ahead(seen) {
-                    return self.post_to_core(asked.origin.core, ToServe::Ahead { conn: asked.origin.conn, seen });
+                    return self.post_to_frontend(
+                        reply_to.origin.frontend,
+                        ToFrontend::Ahead { conn: reply_to.origin.conn, seen },
+                    );
                 }
                 let session = self.new_session_id();
-                self.owners.insert(session, SessionOwner::Here(asked.origin));
-                self.member_mut().forward_session(session, timeout_ms, Some(asked));
+                self.owners.insert(session, SessionOwner::Here(reply_to.origin));
+                self.member_mut().forward_session(session, timeout_ms, Some(reply_to));
             }
-            ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right, moved_after } => {
+            ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right, moved_after } => {
                 if self.is_ahead(seen) {
-                    return self.post_to_core(origin.core, ToServe::Ahead { conn: origin.conn, seen });
+                    return self.post_to_frontend(origin.frontend, ToFrontend::Ahead { conn: origin.conn, seen });
                 }
                 if !is_password_right || self.is_superseded(Resumption { session, timeout_ms, moved_after }) {
-                    return self.post_to_core(origin.core, ToServe::Unknown { conn: origin.conn, session });
+                    return self.post_to_frontend(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
                 }
                 // The old connection's unread requests are older than those that the client may have sent through
                 // another member. Forwarded after the revalidation, they would be accepted out of order.
@@ -91,7 +94,7 @@ impl Replica {
                 // A proxy can try another member, instead of waiting for these writes.
                 let is_busy = member.clients.is_unfenced && member.clients.waiting_since(session).is_some();
                 if is_busy && moved_after.is_some() {
-                    return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
+                    return self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
                 }
                 member.clients.revalidating.entry(session).or_default().push_back(Attaching { origin, timeout_ms });
                 let resumption = Resumption { session, timeout_ms, moved_after };
@@ -103,24 +106,25 @@ impl Replica {
                     member.send_revalidation(resumption);
                 }
             }
-            ToReplica::Close { asked, session, cxid } => {
-                if self.owners.get(&session) != Some(&SessionOwner::Here(asked.origin)) {
-                    return self.post_to_core(asked.origin.core, ToServe::Kicked(asked.origin.conn));
+            ToReplica::Close { reply_to, session, cxid } => {
+                if self.owners.get(&session) != Some(&SessionOwner::Here(reply_to.origin)) {
+                    return self
+                        .post_to_frontend(reply_to.origin.frontend, ToFrontend::Disconnect(reply_to.origin.conn));
                 }
                 let member = self.member_mut();
-                member.clients.add_forwarded(session, ForwardedOp::Close { asked, cxid }, member.clock_read_at);
+                member.clients.add_forwarded(session, ForwardedOp::Close { reply_to, cxid }, member.clock_read_at);
                 let opcode = OpCode::CloseSession.to_wire();
                 let body = bytes::Bytes::new();
                 member.forward(ForwardedRequest { session, cxid, opcode, body, identities: None });
             }
-            ToReplica::Sync { asked, session, cxid, body, identities } => {
+            ToReplica::Sync { reply_to, session, cxid, body, identities } => {
                 let (opcode, identities) = (OpCode::Sync.to_wire(), Some(identities.to_vec()));
-                self.member_mut().forward_sync(asked, ForwardedRequest { session, cxid, opcode, body, identities });
+                self.member_mut().forward_sync(reply_to, ForwardedRequest { session, cxid, opcode, body, identities });
             }
-            ToReplica::Detach { origin, session } => self.detach_on_learner(origin, session),
+            ToReplica::Release { origin, session } => self.detach_on_learner(origin, session),
             ToReplica::Touch(_)
-            | ToReplica::Ask(..)
-            | ToReplica::Facts(..)
+            | ToReplica::QueryStatus(..)
+            | ToReplica::Status(..)
             | ToReplica::Control(_)
             | ToReplica::Described(_) => {
                 unreachable!("these messages are handled in `handle`")
@@ -141,14 +145,14 @@ impl Replica {
     pub(super) fn evict_owner(&mut self, session: SessionId) {
         self.member_mut().clients.timeouts.remove(&session);
         if let Some(SessionOwner::Here(before)) = self.owners.remove(&session) {
-            self.post_to_core(before.core, ToServe::Kicked(before.conn));
+            self.post_to_frontend(before.frontend, ToFrontend::Disconnect(before.conn));
         }
     }
 
     fn forward_write(&mut self, write: Write) {
-        let ReplyTo { origin, .. } = write.asked;
+        let ReplyTo { origin, .. } = write.reply_to;
         if self.owners.get(&write.session) != Some(&SessionOwner::Here(origin)) {
-            return self.reject_former_owner(write.asked);
+            return self.reject_former_owner(write.reply_to);
         }
         let member = self.member_mut();
         let identities: Vec<Identity> = write.identities.to_vec();
@@ -172,11 +176,11 @@ impl Replica {
         }
         match member.clients.take_forwarded(session, cxid) {
             // The refusal may be for a late write of the client's previous connection, which had the same cxid.
-            Match::Oldest(asked) if is_refused_as_moved(&committed.txn.op) => {
+            Match::Oldest(reply_to) if is_refused_as_moved(&committed.txn.op) => {
                 self.abandon_connection(session);
-                asked.into_iter().for_each(|asked| self.reject_former_owner(asked));
+                reply_to.into_iter().for_each(|reply_to| self.reject_former_owner(reply_to));
             }
-            Match::Oldest(asked) => committed.asked = asked,
+            Match::Oldest(reply_to) => committed.reply_to = reply_to,
             Match::None if committed.txn.is_fence() => self.on_fence(&committed.txn),
             Match::None => self.dismiss_if_used_elsewhere(&committed.txn),
             // A client that moves may start its xids again, and a ZooKeeper leader logs no fence.
@@ -191,8 +195,8 @@ impl Replica {
     /// of the session may have the same cxids.
     pub(super) fn abandon_connection(&mut self, session: SessionId) {
         self.evict_owner(session);
-        for asked in self.member_mut().clients.discard_forwarded(session) {
-            self.reject_former_owner(asked);
+        for reply_to in self.member_mut().clients.discard_forwarded(session) {
+            self.reject_former_owner(reply_to);
         }
     }
 
@@ -228,13 +232,13 @@ impl Replica {
         if is_last {
             member.clients.revalidating.remove(&session);
         }
-        let ClientConn { core, conn } = origin;
+        let ClientConn { frontend, conn } = origin;
         if !is_valid {
-            return self.post_to_core(core, ToServe::Unknown { conn, session });
+            return self.post_to_frontend(frontend, ToFrontend::Unknown { conn, session });
         }
         // The next revalidation could take the session back from another member, ahead of this connection's writes.
         if !is_last {
-            return self.post_to_core(core, ToServe::Kicked(conn));
+            return self.post_to_frontend(frontend, ToFrontend::Disconnect(conn));
         }
         member.clients.timeouts.insert(session, timeout_ms);
         self.change_owner(session, SessionOwner::Here(origin));

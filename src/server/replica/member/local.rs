@@ -20,7 +20,7 @@ use tree::code::Code;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
 
-use crate::mailbox::messages::{ReplyTo, ToReplica, ToServe, Write};
+use crate::mailbox::messages::{ReplyTo, ToFrontend, ToReplica, Write};
 use crate::metrics::Counter;
 use crate::replica::{Replica, RequestSource, Resumption, SessionOwner};
 use crate::task::clock::Now;
@@ -95,23 +95,23 @@ impl Replica {
             return Some(message);
         }
         match message {
-            ToReplica::Open { asked, timeout_ms, seen } => {
-                let ReplyTo { origin, .. } = asked;
+            ToReplica::Open { reply_to, timeout_ms, seen } => {
+                let ReplyTo { origin, .. } = reply_to;
                 if self.is_ahead(seen) {
-                    self.post_to_core(origin.core, ToServe::Ahead { conn: origin.conn, seen });
+                    self.post_to_frontend(origin.frontend, ToFrontend::Ahead { conn: origin.conn, seen });
                     return None;
                 }
                 let session = self.new_session_id();
                 self.member_mut().locals.tracker.track(session, timeout_ms, now.monotonic);
                 self.owners.insert(session, SessionOwner::Here(origin));
-                self.post_to_core(origin.core, ToServe::Attached { conn: origin.conn, session });
+                self.post_to_frontend(origin.frontend, ToFrontend::SessionGranted { conn: origin.conn, session });
             }
-            ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right, moved_after }
+            ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right, moved_after }
                 if is_read_only || self.is_local(session) =>
             {
                 self.attach(origin, Resumption { session, timeout_ms, moved_after }, is_password_right, seen, now);
             }
-            ToReplica::Close { asked, session, .. } if self.is_local(session) => self.close_local(asked, session),
+            ToReplica::Close { reply_to, session, .. } if self.is_local(session) => self.close_local(reply_to, session),
             ToReplica::Write(write) if self.is_local(write.session) => return self.write_of_local(write, now),
             message => return Some(message),
         }
@@ -155,20 +155,20 @@ impl Replica {
             && self.member.as_ref().is_some_and(|member| is_possible(member))
     }
 
-    fn close_local(&mut self, asked: ReplyTo, session: SessionId) {
-        let ReplyTo { origin, ticket } = asked;
+    fn close_local(&mut self, reply_to: ReplyTo, session: SessionId) {
+        let ReplyTo { origin, request_id } = reply_to;
         if self.owners.get(&session) != Some(&SessionOwner::Here(origin)) {
-            return self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
+            return self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
         }
         self.member_mut().locals.tracker.remove(session);
         self.owners.remove(&session);
-        self.post_to_core(origin.core, ToServe::Closed { conn: origin.conn, ticket });
+        self.post_to_frontend(origin.frontend, ToFrontend::Closed { conn: origin.conn, request_id });
     }
 
     /// Checks a write of a local session, and returns it unless it is rejected. Creating an ephemeral requires a global
     /// session.
     fn write_of_local(&mut self, write: Write, now: Now) -> Option<ToReplica> {
-        let is_owner = self.owners.get(&write.session) == Some(&SessionOwner::Here(write.asked.origin));
+        let is_owner = self.owners.get(&write.session) == Some(&SessionOwner::Here(write.reply_to.origin));
         let is_refused_anyway = self.leads() && self.refuses_writes();
         if is_owner && !is_refused_anyway && asks_for_ephemeral(&write) {
             match self.member_mut().locals.rule {
@@ -176,7 +176,7 @@ impl Replica {
                 // The reply to a multi must identify the failed operation, so the leader rejects it instead.
                 _ if write.op == OpCode::Multi => {}
                 _ => {
-                    self.refuse(write.asked, Code::EphemeralOnLocalSession);
+                    self.refuse(write.reply_to, Code::EphemeralOnLocalSession);
                     return None;
                 }
             }
@@ -229,7 +229,7 @@ impl Replica {
     pub(in super::super) fn end_local(&mut self, session: SessionId) {
         self.member_mut().locals.tracker.remove(session);
         if let Some(SessionOwner::Here(owner)) = self.owners.remove(&session) {
-            self.post_to_core(owner.core, ToServe::Kicked(owner.conn));
+            self.post_to_frontend(owner.frontend, ToFrontend::Disconnect(owner.conn));
         }
     }
 }

@@ -56,7 +56,7 @@ use super::Replica;
 use crate::executor::shared::{LogRoom, Shared};
 use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Committed, FromLog, Mode, ToLog, ToServe};
+use crate::mailbox::messages::{Committed, FromLog, Mode, ToFrontend, ToLog};
 use crate::process::signals::{Stop, StopReason};
 use crate::task::clock::Now;
 use clients::Clients;
@@ -123,7 +123,7 @@ pub struct Member {
     config_text: Arc<str>,
     /// The wall clock at the last reading, in ms since 1970.
     wall: Millis,
-    switchboard: ElectionConnManager,
+    manager: ElectionConnManager,
     todo: VecDeque<Action>,
     link: Outlet<ToLink>,
     connections: QuorumConnections,
@@ -203,7 +203,7 @@ impl Member {
             peer: Peer::new(start),
             config_text: config.to_text().into(),
             wall: Millis::default(),
-            switchboard: election_port::switchboard(me, &config, now),
+            manager: election_port::manager(me, &config, now),
             own: config.member(me).expect("the initial configuration contains this server").clone(),
             voters_min: parts.voters_min,
             has_applied_first_config: false,
@@ -332,10 +332,10 @@ impl Replica {
             Action::KeepRestoredData { leader } => self.refuse_to_join(event_log::restored_data_refusal(leader)),
             Action::KeepOldData { leader } => self.refuse_to_join(event_log::old_data_refusal(leader)),
             Action::Stand(standing) => self.set_standing(standing, now),
-            Action::Tell(news) => {
-                self.note_news(&news);
-                log_event(&news);
-                if let ZabEvent::Elected { .. } = news {
+            Action::Tell(event) => {
+                self.note_news(&event);
+                log_event(&event);
+                if let ZabEvent::Elected { .. } = event {
                     self.end_read_only();
                 }
             }
@@ -515,12 +515,12 @@ impl Replica {
             let (text, time) = (Arc::clone(&self.member_mut().config_text), self.member_mut().wall.to_i64());
             self.tree.borrow_mut().set_config(&text, version, time);
         }
-        self.post_to_all_cores(|| ToServe::Stands { mode, config: config.clone() });
+        self.post_to_all_cores(|| ToFrontend::SetMode { mode, config: config.clone() });
     }
 
-    fn post_to_all_cores(&self, message: impl Fn() -> ToServe) {
+    fn post_to_all_cores(&self, message: impl Fn() -> ToFrontend) {
         crate::monitor::notify(|monitor| monitor.on_broadcast(&message()));
-        self.serve.iter().for_each(|core| core.post(message()));
+        self.frontends.iter().for_each(|frontend| frontend.post(message()));
     }
 
     /// Whether the server accepts client requests: it is standalone, or in sync with a leader.

@@ -10,7 +10,7 @@
 
 use ids::Millis;
 
-use crate::mailbox::messages::{Mode, ToServe};
+use crate::mailbox::messages::{Mode, ToFrontend};
 use crate::replica::Replica;
 
 /// The setting and the current state of read-only mode.
@@ -66,7 +66,7 @@ impl Replica {
             tracing::info!("leaving read-only mode");
             member.locals.end_read_only();
             self.owners.clear();
-            self.post_to_all_cores(|| ToServe::Stands { mode: Mode::Idle, config: None });
+            self.post_to_all_cores(|| ToFrontend::SetMode { mode: Mode::Idle, config: None });
         }
     }
 }

@@ -99,8 +99,8 @@ impl Replica {
             member.rebind_if_moved();
             self.members_changed.notify();
         }
-        self.drive_switchboard(now, |switchboard, clock, out| {
-            switchboard.on_config(&committed, proposed.as_deref(), clock, out);
+        self.drive_manager(now, |manager, clock, out| {
+            manager.on_config(&committed, proposed.as_deref(), clock, out);
         });
     }
 }

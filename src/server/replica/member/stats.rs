@@ -12,10 +12,10 @@ use zab::message::Packet;
 use zab::outbox::{ServingState, ZabEvent};
 
 use super::Member;
+use crate::frontend::four_letter::status::{EnsembleStatus, LearnerStatus, MemberState};
 use crate::mailbox::messages::Mode;
 use crate::metrics::{Counter, Sizes, Summary};
 use crate::replica::Replica;
-use crate::serve::four_letter::status::{EnsembleStatus, LearnerStatus, MemberState};
 use crate::task::clock::Now;
 
 /// How long a member may be behind before it is reported as lagging, in ms.
@@ -66,7 +66,7 @@ impl Member {
         let listed = members.iter().filter(|(sid, _)| **sid != self.me).map(|(sid, spec)| (*sid, spec.is_observer));
         // Include learners that are not members yet, so that an operator can see their progress before a reconfig.
         let joiners = self.peer.handlers().map(|(_, handler)| (handler.sid, handler.is_observer));
-        let facts = listed.chain(joiners.filter(|(sid, _)| !members.contains_key(sid))).map(|(sid, is_observer)| {
+        let status = listed.chain(joiners.filter(|(sid, _)| !members.contains_key(sid))).map(|(sid, is_observer)| {
             let Some(handler) = handler_of(sid) else { return LearnerStatus::down(sid, is_observer) };
             // An observer sends no ACKs, so use the last zxid sent to it.
             let last = if is_observer { handler.sent } else { handler.acked.max(handler.last.min(handler.sent)) };
@@ -85,13 +85,13 @@ impl Member {
                 seen_ms: clock - handler.heard.to_i64(),
             }
         });
-        facts.collect()
+        status.collect()
     }
 }
 
 impl Replica {
     /// Returns the ensemble status for `mntr`, or `None` on a standalone server.
-    pub(in super::super) fn ensemble_facts(&self, now: Millis) -> Option<EnsembleStatus> {
+    pub(in super::super) fn ensemble_status(&self, now: Millis) -> Option<EnsembleStatus> {
         let member = self.member.as_ref()?;
         Some(EnsembleStatus {
             quorum_size: member.config.voters().len(),
@@ -106,10 +106,10 @@ impl Replica {
     }
 
     /// Updates the metrics for a protocol event.
-    pub(super) fn note_news(&mut self, news: &ZabEvent) {
+    pub(super) fn note_news(&mut self, event: &ZabEvent) {
         let Some(member) = self.member.as_mut() else { return };
         let (record, now) = (&mut member.stats, member.clock_read_at);
-        match news {
+        match event {
             ZabEvent::Looking { .. } => {
                 self.metrics.count(Counter::Looking, 1);
                 record.elects_since.get_or_insert(now);
@@ -186,28 +186,29 @@ impl Replica {
             return;
         }
         member.stats.looked_ms = now_ms;
-        let facts = member.members();
-        if facts.is_empty() {
+        let status = member.members();
+        if status.is_empty() {
             member.stats.states.clear();
         }
         let mut synced = Vec::new();
         member.stats.syncing.retain(|sid, is_snap| {
-            let is_synced =
-                facts.iter().all(|facts| facts.sid != *sid || facts.is_serving || facts.state == MemberState::Down);
+            let is_synced = status
+                .iter()
+                .all(|status| status.sid != *sid || status.is_serving || status.state == MemberState::Down);
             if is_synced {
                 synced.push(*is_snap);
             }
             !is_synced
         });
-        self.note_lag(&facts);
+        self.note_lag(&status);
         synced.into_iter().for_each(|is_snap| self.note_in_flight(is_snap));
         let member = self.member_mut();
-        for facts in facts {
-            let before = member.stats.states.insert(facts.sid, facts.state);
-            if before == Some(facts.state) {
+        for status in status {
+            let before = member.stats.states.insert(status.sid, status.state);
+            if before == Some(status.state) {
                 continue;
             }
-            let LearnerStatus { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } = facts;
+            let LearnerStatus { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } = status;
             let sid = sid.to_u64();
             match state {
                 MemberState::Up => tracing::info!(member = sid, %last, "a member is up"),

@@ -17,7 +17,7 @@ use ids::{Epoch, Millis, SessionId, Xid, Zxid};
 use tree::txn::Txn;
 
 use super::clients::ForwardedOp;
-use crate::mailbox::messages::{ClientConn, Mode, ReplyTo, ToReplica, ToServe};
+use crate::mailbox::messages::{ClientConn, Mode, ReplyTo, ToFrontend, ToReplica};
 use crate::replica::Replica;
 use crate::task::clock::Now;
 
@@ -76,7 +76,7 @@ impl Replica {
         for message in std::mem::take(&mut self.held) {
             self.hold_while_suspended(message);
         }
-        self.post_to_all_cores(|| ToServe::Suspend);
+        self.post_to_all_cores(|| ToFrontend::Suspend);
     }
 
     /// Returns when a session's client must stop waiting. A request that was already unanswered counts towards the wait.
@@ -89,16 +89,16 @@ impl Replica {
 
     /// Closes the connections whose revalidation the previous leader did not answer. Their clients try again.
     pub(super) fn close_attaching(&mut self) {
-        self.member_mut().clients.take_attaching().into_iter().for_each(|origin| self.kick(origin));
+        self.member_mut().clients.take_attaching().into_iter().for_each(|origin| self.disconnect_client(origin));
     }
 
     /// Handles a message that a frontend sent before it stopped reading, or a connection that has closed.
     pub(in super::super) fn hold_while_suspended(&mut self, message: ToReplica) {
         match message {
-            ToReplica::Open { asked: ReplyTo { origin, .. }, .. } | ToReplica::Attach { origin, .. } => {
-                self.kick(origin);
+            ToReplica::Open { reply_to: ReplyTo { origin, .. }, .. } | ToReplica::Resume { origin, .. } => {
+                self.disconnect_client(origin);
             }
-            ToReplica::Detach { origin, session } => self.detach_on_learner(origin, session),
+            ToReplica::Release { origin, session } => self.detach_on_learner(origin, session),
             request => self.member_mut().suspension.as_mut().expect("the caller checked").requests.push(request),
         }
     }
@@ -176,7 +176,9 @@ impl Replica {
             // If the connection has closed, these requests are rejected like any others from a former owner.
             match op {
                 ForwardedOp::Write(write) => self.held.push_back(ToReplica::Write(write)),
-                ForwardedOp::Close { asked, cxid } => self.held.push_back(ToReplica::Close { asked, session, cxid }),
+                ForwardedOp::Close { reply_to, cxid } => {
+                    self.held.push_back(ToReplica::Close { reply_to, session, cxid })
+                }
                 ForwardedOp::CreateSession { .. } if !self.owners.contains_key(&session) => {}
                 ForwardedOp::CreateSession { timeout_ms, .. } => self.make_global(session, timeout_ms, now),
             }
@@ -204,10 +206,10 @@ impl Replica {
         self.owners.clear();
         self.held.clear();
         self.expired.clear();
-        self.post_to_all_cores(|| ToServe::Stands { mode: Mode::Idle, config: None });
+        self.post_to_all_cores(|| ToFrontend::SetMode { mode: Mode::Idle, config: None });
     }
 
-    fn kick(&self, origin: ClientConn) {
-        self.post_to_core(origin.core, ToServe::Kicked(origin.conn));
+    fn disconnect_client(&self, origin: ClientConn) {
+        self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
     }
 }

@@ -16,7 +16,7 @@ use zab::message::LinkId;
 use zab::outbox::Outbox;
 
 use super::Member;
-use crate::mailbox::messages::{ReplyTo, ToServe};
+use crate::mailbox::messages::{ReplyTo, ToFrontend};
 use crate::replica::{Replica, Resumption};
 use crate::task::clock::Now;
 
@@ -56,8 +56,8 @@ impl PendingSyncs {
 
 impl Member {
     /// Forwards a client's sync to the leader.
-    pub(super) fn forward_sync(&mut self, asked: ReplyTo, request: ForwardedRequest) {
-        self.syncs.forwarded.push_back(SyncWaiter::Client(asked));
+    pub(super) fn forward_sync(&mut self, reply_to: ReplyTo, request: ForwardedRequest) {
+        self.syncs.forwarded.push_back(SyncWaiter::Client(reply_to));
         self.forward(request);
     }
 
@@ -105,8 +105,8 @@ impl Replica {
     }
 
     /// Handles the sync of a client of this leader.
-    pub(in super::super) fn sync_here(&mut self, asked: ReplyTo, now: Now) {
-        self.begin_sync(SyncWaiter::Client(asked), now);
+    pub(in super::super) fn sync_here(&mut self, reply_to: ReplyTo, now: Now) {
+        self.begin_sync(SyncWaiter::Client(reply_to), now);
     }
 
     /// Starts a sync for a backup. The receiver gets the last applied zxid, or is cancelled if this member has or gets no leader.
@@ -159,8 +159,8 @@ impl Replica {
 
     fn complete_sync(&mut self, waiter: SyncWaiter) {
         match waiter {
-            SyncWaiter::Client(ReplyTo { origin, ticket }) => {
-                self.post_to_core(origin.core, ToServe::Synced { conn: origin.conn, ticket });
+            SyncWaiter::Client(ReplyTo { origin, request_id }) => {
+                self.post_to_frontend(origin.frontend, ToFrontend::Synced { conn: origin.conn, request_id });
             }
             // The backup may have timed out.
             SyncWaiter::Backup(sender) => _ = sender.send(self.announced),

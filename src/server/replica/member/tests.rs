@@ -34,17 +34,17 @@ const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
 
 struct Harness {
     replica: Replica,
-    to_serve: Inlet<ToServe>,
+    to_frontends: Inlet<ToFrontend>,
     to_log: Inlet<ToLog>,
     to_link: Inlet<ToLink>,
     /// The connection to the last leader that the member dialled.
     leader_socket: Option<SocketId>,
     now_ms: i64,
     synced_bytes: u64,
-    tickets: u32,
+    last_request_id: u32,
 }
 
-const ORIGIN: ClientConn = ClientConn { core: 0, conn: ConnId { slot: 0, generation: 1 } };
+const ORIGIN: ClientConn = ClientConn { frontend: 0, conn: ConnId { slot: 0, generation: 1 } };
 
 impl Harness {
     fn new(config: &str, local_sessions: LocalSessions, read_only_after_ms: Option<i64>) -> Harness {
@@ -54,7 +54,7 @@ impl Harness {
     }
 
     fn with(config: &str, adjust: impl FnOnce(&mut MemberParts)) -> Harness {
-        let ((serve, to_serve), (log, to_log), (link, to_link)) =
+        let ((serve, to_frontends), (log, to_log), (link, to_link)) =
             (near(Rc::default()), near(Rc::default()), near(Rc::default()));
         let shared = Arc::new(Shared::new(1, 0));
         let limits = ZabLimits { tick_ms: TICK_MS, hello_ms: HELLO_MS, ..ZabLimits::default() };
@@ -82,7 +82,7 @@ impl Harness {
             tree: Rc::new(RefCell::new(Tree::new(7, TreeOptions::default()))),
             applies: true,
             log: Rc::new(LogPort::new(log, None, Arc::clone(&shared), 64 << 10)),
-            serve: vec![serve],
+            frontends: vec![serve],
             shared,
             settings: PrepSettings::default(),
             force_sync: true,
@@ -94,7 +94,16 @@ impl Harness {
             member: Some(member),
         };
         let replica = Replica::new(parts, Millis::new(0));
-        Harness { replica, to_serve, to_log, to_link, leader_socket: None, now_ms: 0, synced_bytes: 0, tickets: 0 }
+        Harness {
+            replica,
+            to_frontends,
+            to_log,
+            to_link,
+            leader_socket: None,
+            now_ms: 0,
+            synced_bytes: 0,
+            last_request_id: 0,
+        }
     }
 
     fn now(&self) -> Now {
@@ -103,7 +112,7 @@ impl Harness {
     }
 
     /// Advances time, with a disk that syncs instantly. Returns the messages sent to the frontend.
-    fn pass(&mut self, ms: i64) -> Vec<ToServe> {
+    fn pass(&mut self, ms: i64) -> Vec<ToFrontend> {
         let end = self.now_ms + ms;
         let mut told = Vec::new();
         while self.now_ms < end {
@@ -114,7 +123,7 @@ impl Harness {
                 self.replica.expire(now);
             }
             self.settle();
-            told.extend(std::iter::from_fn(|| self.to_serve.pop()));
+            told.extend(std::iter::from_fn(|| self.to_frontends.pop()));
         }
         told
     }
@@ -140,29 +149,29 @@ impl Harness {
         while self.replica.announce(now) {}
     }
 
-    fn ask(&mut self, message: impl FnOnce(ReplyTo) -> ToReplica) -> Vec<ToServe> {
-        self.tickets += 1;
-        let message = message(ReplyTo { origin: ORIGIN, ticket: self.tickets });
+    fn ask(&mut self, message: impl FnOnce(ReplyTo) -> ToReplica) -> Vec<ToFrontend> {
+        self.last_request_id += 1;
+        let message = message(ReplyTo { origin: ORIGIN, request_id: self.last_request_id });
         self.replica.handle(message, self.now());
         self.settle();
-        std::iter::from_fn(|| self.to_serve.pop()).collect()
+        std::iter::from_fn(|| self.to_frontends.pop()).collect()
     }
 
     fn open(&mut self) -> SessionId {
-        let told = self.ask(|asked| ToReplica::Open { asked, timeout_ms: 1000, seen: Zxid::ZERO });
-        let [ToServe::Attached { session, .. }] = told[..] else { panic!("{told:?}") };
+        let told = self.ask(|reply_to| ToReplica::Open { reply_to, timeout_ms: 1000, seen: Zxid::ZERO });
+        let [ToFrontend::SessionGranted { session, .. }] = told[..] else { panic!("{told:?}") };
         session
     }
 
     /// Sends a create request with the open ACL and the given flags.
-    fn create(&mut self, session: SessionId, path: &str, flags: i32) -> Vec<ToServe> {
-        self.ask(|asked| create_message(asked, session, path, flags))
+    fn create(&mut self, session: SessionId, path: &str, flags: i32) -> Vec<ToFrontend> {
+        self.ask(|reply_to| create_message(reply_to, session, path, flags))
     }
 }
 
-fn create_message(asked: ReplyTo, session: SessionId, path: &str, flags: i32) -> ToReplica {
+fn create_message(reply_to: ReplyTo, session: SessionId, path: &str, flags: i32) -> ToReplica {
     let (cxid, body, identities) = (Xid::new(1), create(path, flags).into(), Arc::from([]));
-    ToReplica::Write(Write { asked, session, cxid, op: OpCode::Create, body, identities, received: Instant::now() })
+    ToReplica::Write(Write { reply_to, session, cxid, op: OpCode::Create, body, identities, received: Instant::now() })
 }
 
 fn create(path: &str, flags: i32) -> Vec<u8> {
@@ -179,9 +188,9 @@ fn create(path: &str, flags: i32) -> Vec<u8> {
 }
 
 /// Returns the operations of the committed transactions, in order.
-fn ops(told: &[ToServe]) -> Vec<&TxnOp> {
+fn ops(told: &[ToFrontend]) -> Vec<&TxnOp> {
     let committed = told.iter().flat_map(|message| match message {
-        ToServe::Committed(batch) => batch.iter().map(|committed| &committed.txn.op),
+        ToFrontend::Committed(batch) => batch.iter().map(|committed| &committed.txn.op),
         other => panic!("{other:?}"),
     });
     committed.collect()
@@ -190,7 +199,7 @@ fn ops(told: &[ToServe]) -> Vec<&TxnOp> {
 fn leader(local_sessions: LocalSessions) -> Harness {
     let mut bench = Harness::new(ALONE, local_sessions, None);
     let told = bench.pass(1000);
-    assert!(told.iter().any(|message| matches!(message, ToServe::Stands { mode: Mode::Leader, .. })), "{told:?}");
+    assert!(told.iter().any(|message| matches!(message, ToFrontend::SetMode { mode: Mode::Leader, .. })), "{told:?}");
     bench
 }
 
@@ -201,14 +210,14 @@ fn a_local_session_comes_and_goes_without_a_transaction() {
     let told = bench.create(session, "/a", 0);
     assert!(matches!(ops(&told)[..], [TxnOp::Create(_)]), "{told:?}");
     let told = bench.create(session, "/e", 1);
-    assert!(matches!(told[..], [ToServe::Refused { code: Code::EphemeralOnLocalSession, .. }]), "{told:?}");
-    let told = bench.ask(|asked| ToReplica::Close { asked, session, cxid: Xid::new(2) });
-    assert!(matches!(told[..], [ToServe::Closed { .. }]), "{told:?}");
+    assert!(matches!(told[..], [ToFrontend::Refused { code: Code::EphemeralOnLocalSession, .. }]), "{told:?}");
+    let told = bench.ask(|reply_to| ToReplica::Close { reply_to, session, cxid: Xid::new(2) });
+    assert!(matches!(told[..], [ToFrontend::Closed { .. }]), "{told:?}");
     let told = bench.create(session, "/b", 0);
-    assert!(matches!(told[..], [ToServe::Dropped { .. }]), "its session is gone: {told:?}");
+    assert!(matches!(told[..], [ToFrontend::Dropped { .. }]), "its session is gone: {told:?}");
     let silent = bench.open();
     let told = bench.pass(2000);
-    assert!(matches!(told[..], [ToServe::Kicked(_)]), "{told:?}");
+    assert!(matches!(told[..], [ToFrontend::Disconnect(_)]), "{told:?}");
     assert!(!bench.replica.is_local(silent));
 }
 
@@ -223,23 +232,25 @@ fn the_first_ephemeral_upgrades_a_local_session() {
     assert!(matches!(ops(&told)[..], [TxnOp::Create(_)]), "once is enough: {told:?}");
     let told = bench.pass(2000);
     let paths = |op: &TxnOp| matches!(op, TxnOp::CloseSession { paths: Some(paths) } if paths.len() == 2);
-    assert!(told.iter().any(|told| matches!(told, ToServe::Committed(end) if paths(&end[0].txn.op))), "{told:?}");
+    assert!(told.iter().any(|told| matches!(told, ToFrontend::Committed(end) if paths(&end[0].txn.op))), "{told:?}");
 }
 
 #[test]
 fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now) = (bench.open(), bench.now());
-    let asked = |ticket| ReplyTo { origin: ORIGIN, ticket };
+    let reply_to = |request_id| ReplyTo { origin: ORIGIN, request_id };
     let (cxid, body, identities) = (Xid::new(1), Bytes::new(), Arc::from([]));
-    bench.replica.handle(create_message(asked(10), session, "/a", 0), now);
-    bench.replica.handle(create_message(asked(11), session, "/b", 0), now);
-    bench.replica.handle(ToReplica::Sync { asked: asked(12), session, cxid, body, identities }, now);
+    bench.replica.handle(create_message(reply_to(10), session, "/a", 0), now);
+    bench.replica.handle(create_message(reply_to(11), session, "/b", 0), now);
+    bench.replica.handle(ToReplica::Sync { reply_to: reply_to(12), session, cxid, body, identities }, now);
     // A later turn has another timing, so the latencies are recorded in two runs.
     let later = Now { instant: now.instant + Duration::from_millis(1), ..now };
-    bench.replica.handle(create_message(asked(13), session, "/c", 0), later);
+    bench.replica.handle(create_message(reply_to(13), session, "/c", 0), later);
     let told = bench.pass(10);
-    let [ToServe::Committed(before), ToServe::Synced { ticket: 12, .. }, ToServe::Committed(after)] = &told[..] else {
+    let [ToFrontend::Committed(before), ToFrontend::Synced { request_id: 12, .. }, ToFrontend::Committed(after)] =
+        &told[..]
+    else {
         panic!("{told:?}")
     };
     assert_eq!((before.len(), after.len()), (2, 1));
@@ -254,15 +265,15 @@ fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
 fn a_sync_from_before_the_first_write_of_an_epoch_is_answered_before_it() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now, upto) = (bench.open(), bench.now(), bench.replica.prepared);
-    let asked = |ticket| ReplyTo { origin: ORIGIN, ticket };
-    bench.replica.handle(create_message(asked(11), session, "/a", 0), now);
-    bench.replica.complete_sync_after(upto, sync::SyncWaiter::Client(asked(10)));
+    let reply_to = |request_id| ReplyTo { origin: ORIGIN, request_id };
+    bench.replica.handle(create_message(reply_to(11), session, "/a", 0), now);
+    bench.replica.complete_sync_after(upto, sync::SyncWaiter::Client(reply_to(10)));
     let told = bench.pass(10);
-    assert!(matches!(told[..], [ToServe::Synced { ticket: 10, .. }, ToServe::Committed(_)]), "{told:?}");
+    assert!(matches!(told[..], [ToFrontend::Synced { request_id: 10, .. }, ToFrontend::Committed(_)]), "{told:?}");
 }
 
-fn sync_message(asked: ReplyTo) -> ToReplica {
-    ToReplica::Sync { asked, session: SESSION, cxid: Xid::new(1), body: Bytes::new(), identities: Arc::from([]) }
+fn sync_message(reply_to: ReplyTo) -> ToReplica {
+    ToReplica::Sync { reply_to, session: SESSION, cxid: Xid::new(1), body: Bytes::new(), identities: Arc::from([]) }
 }
 
 #[test]
@@ -274,26 +285,26 @@ fn a_new_leader_answers_the_syncs_that_it_had_forwarded() {
     bench.replica.member_mut().standing = leading;
     bench.replica.repeat_syncs(bench.now());
     let told = bench.pass(10);
-    assert!(matches!(told[..], [ToServe::Synced { ticket: 1, .. }]), "{told:?}");
+    assert!(matches!(told[..], [ToFrontend::Synced { request_id: 1, .. }]), "{told:?}");
 }
 
 #[test]
 fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now) = (bench.open(), bench.now());
-    let asked = |ticket| ReplyTo { origin: ORIGIN, ticket };
-    bench.replica.handle(create_message(asked(10), session, "/a", 0), now);
-    bench.replica.sync_here(asked(11), now);
+    let reply_to = |request_id| ReplyTo { origin: ORIGIN, request_id };
+    bench.replica.handle(create_message(reply_to(10), session, "/a", 0), now);
+    bench.replica.sync_here(reply_to(11), now);
     // The term ends before the replica learns of it, so the next sync is not confirmed.
     bench.replica.member_mut().peer.resign(now.monotonic, &mut Outbox::new());
-    bench.replica.sync_here(asked(12), now);
+    bench.replica.sync_here(reply_to(12), now);
     bench.replica.member_mut().standing = ServingState::Learning { leader: Sid::new(2), link: LinkId(9) };
     bench.replica.repeat_syncs(now);
     for expected in [11, 12] {
-        assert!(bench.to_serve.pop().is_none(), "the new leader has not answered yet");
+        assert!(bench.to_frontends.pop().is_none(), "the new leader has not answered yet");
         bench.replica.on_synced();
-        let told = bench.to_serve.pop();
-        assert!(matches!(told, Some(ToServe::Synced { ticket, .. }) if ticket == expected), "{told:?}");
+        let told = bench.to_frontends.pop();
+        assert!(matches!(told, Some(ToFrontend::Synced { request_id, .. }) if request_id == expected), "{told:?}");
     }
 }
 
@@ -301,8 +312,8 @@ fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
 fn a_large_backlog_is_announced_in_bounded_batches_and_its_memory_is_released() {
     let mut bench = leader(LocalSessions::Always);
     let (session, now) = (bench.open(), bench.now());
-    for ticket in 0..5000 {
-        bench.replica.handle(create_message(ReplyTo { origin: ORIGIN, ticket }, session, "/a", 0), now);
+    for request_id in 0..5000 {
+        bench.replica.handle(create_message(ReplyTo { origin: ORIGIN, request_id }, session, "/a", 0), now);
     }
     let told = bench.pass(10);
     assert_eq!(ops(&told).len(), 5000);
@@ -316,23 +327,23 @@ fn without_a_leader_the_last_state_is_served_read_only() {
     let mut bench = Harness::new(THREE, LocalSessions::Never, Some(2000));
     assert!(bench.pass(1900).is_empty());
     let told = bench.pass(200);
-    assert!(matches!(&told[..], [ToServe::Stands { mode: Mode::ReadOnly, config: Some(_) }]), "{told:?}");
+    assert!(matches!(&told[..], [ToFrontend::SetMode { mode: Mode::ReadOnly, config: Some(_) }]), "{told:?}");
     let session = bench.open();
     bench.ask(|_| ToReplica::Touch(session));
     assert!(bench.pass(900).is_empty(), "the session has not timed out yet");
     let attach = |origin, is_password_right| {
         let (timeout_ms, seen) = (1000, Zxid::ZERO);
-        move |_| ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right, moved_after: None }
+        move |_| ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right, moved_after: None }
     };
     let told = bench.ask(attach(ORIGIN, false));
-    assert!(matches!(told[..], [ToServe::Unknown { .. }]), "{told:?}");
-    let other = ClientConn { core: 0, conn: ConnId { slot: 1, generation: 1 } };
+    assert!(matches!(told[..], [ToFrontend::Unknown { .. }]), "{told:?}");
+    let other = ClientConn { frontend: 0, conn: ConnId { slot: 1, generation: 1 } };
     let told = bench.ask(attach(other, true));
-    assert!(matches!(told[..], [ToServe::Kicked(_), ToServe::Attached { .. }]), "{told:?}");
+    assert!(matches!(told[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted { .. }]), "{told:?}");
     bench.replica.run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }), bench.now());
     bench.settle();
-    let told: Vec<ToServe> = std::iter::from_fn(|| bench.to_serve.pop()).collect();
-    assert!(matches!(told[..], [ToServe::Stands { mode: Mode::Idle, .. }]), "{told:?}");
+    let told: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();
+    assert!(matches!(told[..], [ToFrontend::SetMode { mode: Mode::Idle, .. }]), "{told:?}");
     assert!(!bench.replica.is_local(session), "the leader would know nothing of it");
 }
 
@@ -352,21 +363,22 @@ fn follower() -> Harness {
 }
 
 fn conn(slot: u32) -> ClientConn {
-    ClientConn { core: 0, conn: ConnId { slot, generation: 1 } }
+    ClientConn { frontend: 0, conn: ConnId { slot, generation: 1 } }
 }
 
 impl Harness {
-    fn attach(&mut self, slot: u32) -> Vec<ToServe> {
+    fn attach(&mut self, slot: u32) -> Vec<ToFrontend> {
         let (origin, session, seen) = (conn(slot), SESSION, Zxid::ZERO);
         let (timeout_ms, is_password_right) = (TIMEOUT_MS, true);
-        self.ask(|_| ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right, moved_after: None })
+        self.ask(|_| ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right, moved_after: None })
     }
 
     fn write(&mut self, slot: u32, cxid: i32) {
-        self.ask(|asked| {
-            let (cxid, identities, asked) = (Xid::new(cxid), Arc::from([]), ReplyTo { origin: conn(slot), ..asked });
+        self.ask(|reply_to| {
+            let (cxid, identities, reply_to) =
+                (Xid::new(cxid), Arc::from([]), ReplyTo { origin: conn(slot), ..reply_to });
             ToReplica::Write(Write {
-                asked,
+                reply_to,
                 session: SESSION,
                 cxid,
                 op: OpCode::Delete,
@@ -383,13 +395,13 @@ impl Harness {
     }
 
     /// Passes this leader a request forwarded by a learner.
-    fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToServe> {
+    fn request(&mut self, link: LinkId, op: OpCode) -> Vec<ToFrontend> {
         let (body, now) = (Bytes::copy_from_slice(&TIMEOUT_MS.to_be_bytes()), self.now());
         let (session, cxid, opcode) = (SESSION, Xid::new(1), op.to_wire());
         let request = ForwardedRequest { session, cxid, opcode, body, identities: None };
         self.replica.on_request(link, &request, now);
         self.settle();
-        std::iter::from_fn(|| self.to_serve.pop()).collect()
+        std::iter::from_fn(|| self.to_frontends.pop()).collect()
     }
 }
 
@@ -403,7 +415,7 @@ fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
     bench.replica.on_revalidated(SESSION, true);
     bench.write(1, 1);
     let told = bench.attach(2);
-    assert!(matches!(told[..], [.., ToServe::Kicked(ConnId { slot: 1, .. })]), "{told:?}");
+    assert!(matches!(told[..], [.., ToFrontend::Disconnect(ConnId { slot: 1, .. })]), "{told:?}");
     bench.write(1, 2);
     assert_eq!(bench.forwarded(), [1]);
     bench.replica.on_revalidated(SESSION, true);
@@ -411,7 +423,7 @@ fn an_old_connection_writes_nothing_once_its_session_is_presented_by_another() {
     assert_eq!(bench.forwarded(), [1, 3]);
 }
 
-/// Regression test. A late `Detach` of the old connection removed the session's timeout. The member then stopped
+/// Regression test. A late `Release` of the old connection removed the session's timeout. The member then stopped
 /// reporting the session to the leader, and it expired while in use.
 #[test]
 fn a_late_detach_does_not_stop_session_heartbeats() {
@@ -421,7 +433,7 @@ fn a_late_detach_does_not_stop_session_heartbeats() {
         bench.replica.on_revalidated(SESSION, true);
     }
     for (slot, touched) in [(1, vec![(SESSION, TIMEOUT_MS)]), (2, vec![])] {
-        bench.ask(|_| ToReplica::Detach { origin: conn(slot), session: SESSION });
+        bench.ask(|_| ToReplica::Release { origin: conn(slot), session: SESSION });
         bench.ask(|_| ToReplica::Touch(SESSION));
         assert_eq!(bench.replica.member_mut().clients.take_touched(), touched);
     }
@@ -448,16 +460,16 @@ fn a_late_close_does_not_end_a_session_that_has_moved() {
 #[test]
 fn silent_connections_time_out_on_both_ports() {
     let mut bench = Harness::new(THREE, LocalSessions::Never, None);
-    let (ballot, learner) = (SocketId::accepted(1), SocketId::accepted(2));
+    let (connection, learner) = (SocketId::accepted(1), SocketId::accepted(2));
     let from = ([127, 0, 0, 1], 9).into();
-    let accepted = [(ballot, MemberPort::Election), (learner, MemberPort::Quorum)]
+    let accepted = [(connection, MemberPort::Election), (learner, MemberPort::Quorum)]
         .map(|(socket, member_port)| FromLink::Accepted { socket, member_port, from });
     let now = bench.now();
     bench.replica.on_link(accepted.into_iter(), now);
     let mut stand = |ms| {
         bench.pass(ms);
         let member = bench.replica.member_mut();
-        (member.election_connections.contains_key(&ballot), member.connections.get_mut(learner).is_some())
+        (member.election_connections.contains_key(&connection), member.connections.get_mut(learner).is_some())
     };
     assert_eq!(stand(HELLO_MS), (true, true));
     assert_eq!(stand(10), (false, true));

@@ -8,8 +8,8 @@ use ids::Sid;
 use proto::record::{ControlReply, NO_MEMBER};
 
 use super::Member;
+use crate::frontend::four_letter::status::{LearnerStatus, MemberState};
 use crate::replica::Replica;
-use crate::serve::four_letter::status::{LearnerStatus, MemberState};
 use crate::task::clock::Now;
 
 impl Replica {

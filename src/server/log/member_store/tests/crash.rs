@@ -10,12 +10,12 @@ struct RecoveredState {
 }
 
 fn start(disk: &MemDisk, is_one_disk: bool) -> RecoveredState {
-    let (keeper, tree) = open_at(disk, is_one_disk);
+    let (store, tree) = open_at(disk, is_one_disk);
     let found = sessions(&tree);
     assert_eq!(tree.last_zxid(), *found.last().expect("there is a state"));
     // The recovered store must also accept new entries.
-    append_synced(&keeper, [zxid(9, 1)]);
-    RecoveredState { sessions: found, epochs: keeper.epochs(), generation: keeper.paths().generation }
+    append_synced(&store, [zxid(9, 1)]);
+    RecoveredState { sessions: found, epochs: store.epochs(), generation: store.paths().generation }
 }
 
 /// Returns a copy of `disk` on which all existing files are durable and all further operations are recorded.
@@ -36,20 +36,20 @@ pub(super) fn recorded(disk: &MemDisk) -> MemDisk {
 fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
     for is_one_disk in [false, true] {
         let disk = new_disk();
-        let (keeper, _) = open_at(&disk, is_one_disk);
-        append_synced(&keeper, first(1..=3));
-        write_snapshot(&disk, &keeper, &mut tree_of(first(1..=2)));
-        block_on(keeper.save(epochs(1, 1), false)).unwrap();
+        let (store, _) = open_at(&disk, is_one_disk);
+        append_synced(&store, first(1..=3));
+        write_snapshot(&disk, &store, &mut tree_of(first(1..=2)));
+        block_on(store.save(epochs(1, 1), false)).unwrap();
         let disk = recorded(&disk);
-        let (keeper, _) = open_at(&disk, is_one_disk);
-        block_on(keeper.save(epochs(2, 1), false)).unwrap();
+        let (store, _) = open_at(&disk, is_one_disk);
+        block_on(store.save(epochs(2, 1), false)).unwrap();
         disk.note(1);
-        assert!(stage(&keeper, &mut tree_of([zxid(1, 2), zxid(1, 7)])));
-        append_synced(&keeper, [zxid(2, 1)]);
-        block_on(keeper.save(epochs(2, 2), true)).unwrap();
+        assert!(stage(&store, &mut tree_of([zxid(1, 2), zxid(1, 7)])));
+        append_synced(&store, [zxid(2, 1)]);
+        block_on(store.save(epochs(2, 2), true)).unwrap();
         disk.note(2);
-        block_on(keeper.remove_stale());
-        append_synced(&keeper, [zxid(2, 2)]);
+        block_on(store.remove_stale());
+        append_synced(&store, [zxid(2, 2)]);
         disk.note(3);
         let (mut images, mut adopted) = (0, 0);
         disk.images(|image| {
@@ -83,17 +83,17 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
 #[test]
 fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncation() {
     let disk = new_disk();
-    let (keeper, _) = open(&disk);
-    append_synced(&keeper, first(1..=8));
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=8));
     for last in [2, 6, 8] {
-        write_snapshot(&disk, &keeper, &mut tree_of(first(1..=last)));
+        write_snapshot(&disk, &store, &mut tree_of(first(1..=last)));
     }
-    block_on(keeper.save(epochs(1, 1), false)).unwrap();
+    block_on(store.save(epochs(1, 1), false)).unwrap();
     let disk = recorded(&disk);
-    let (keeper, _) = open(&disk);
-    assert!(truncate(&keeper, zxid(1, 4)).is_some());
+    let (store, _) = open(&disk);
+    assert!(truncate(&store, zxid(1, 4)).is_some());
     disk.note(1);
-    append_synced(&keeper, [zxid(2, 1)]);
+    append_synced(&store, [zxid(2, 1)]);
     disk.note(2);
     let (mut whole, mut cut) = (0, 0);
     disk.images(|image| {
@@ -116,12 +116,12 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
 #[test]
 fn a_crash_during_startup_is_recoverable() {
     let disk = new_disk();
-    let (keeper, _) = open(&disk);
-    append_synced(&keeper, first(1..=3));
-    block_on(keeper.save(epochs(1, 1), false)).unwrap();
-    assert!(stage(&keeper, &mut tree_of([zxid(2, 7)])));
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    block_on(store.save(epochs(1, 1), false)).unwrap();
+    assert!(stage(&store, &mut tree_of([zxid(2, 7)])));
     let staged = recorded(&disk);
-    block_on(keeper.save(epochs(2, 2), true)).unwrap();
+    block_on(store.save(epochs(2, 2), true)).unwrap();
     let adopted = recorded(&disk);
     for (disk, expected, epochs) in
         [(staged, first(1..=3).collect(), epochs(1, 1)), (adopted, vec![zxid(2, 7)], epochs(2, 2))]

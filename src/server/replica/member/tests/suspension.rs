@@ -102,17 +102,17 @@ impl Harness {
     /// Summarises the messages to the frontend since the last call.
     fn told(&mut self) -> Vec<String> {
         let describe = |message| match message {
-            ToServe::Committed(batch) => {
-                let one = |next: &Committed| if next.asked.is_some() { "reply" } else { "apply" }.to_owned();
+            ToFrontend::Committed(batch) => {
+                let one = |next: &Committed| if next.reply_to.is_some() { "reply" } else { "apply" }.to_owned();
                 batch.iter().map(one).collect()
             }
-            ToServe::Stands { mode: Mode::Idle, .. } => vec!["close all".to_owned()],
-            ToServe::Stands { .. } => vec!["serve".to_owned()],
-            ToServe::Kicked(_) => vec!["close".to_owned()],
-            ToServe::Dropped { .. } => Vec::new(),
+            ToFrontend::SetMode { mode: Mode::Idle, .. } => vec!["close all".to_owned()],
+            ToFrontend::SetMode { .. } => vec!["serve".to_owned()],
+            ToFrontend::Disconnect(_) => vec!["close".to_owned()],
+            ToFrontend::Dropped { .. } => Vec::new(),
             other => vec![format!("{other:?}")],
         };
-        std::iter::from_fn(|| self.to_serve.pop()).flat_map(describe).collect()
+        std::iter::from_fn(|| self.to_frontends.pop()).flat_map(describe).collect()
     }
 
     /// Returns the packets that were sent on `peer` since the last call.
@@ -217,7 +217,7 @@ fn a_client_waits_for_a_quarter_of_its_timeout_since_its_oldest_request() {
     assert_eq!(bench.told(), ["Suspend"]);
     assert!(bench.pass(i64::from(TIMEOUT_MS) / 4 - 110).is_empty());
     let told = bench.pass(10);
-    assert!(matches!(told[..], [ToServe::Kicked(_), ToServe::Stands { mode: Mode::Idle, .. }]), "{told:?}");
+    assert!(matches!(told[..], [ToFrontend::Disconnect(_), ToFrontend::SetMode { mode: Mode::Idle, .. }]), "{told:?}");
 }
 
 #[test]
@@ -248,10 +248,10 @@ fn the_fence_of_a_move_to_this_member_closes_nothing() {
 #[test]
 fn handshakes_do_not_wait_for_the_next_leader() {
     let mut bench = Harness::with_two_writes();
-    bench.ask(|asked| ToReplica::Open { asked, timeout_ms: TIMEOUT_MS, seen: Zxid::ZERO });
+    bench.ask(|reply_to| ToReplica::Open { reply_to, timeout_ms: TIMEOUT_MS, seen: Zxid::ZERO });
     bench.lose_leader();
     assert_eq!(bench.told(), ["close", "close", "Suspend"]);
-    assert!(matches!(bench.attach(2)[..], [ToServe::Kicked(ConnId { slot: 2, .. })]));
+    assert!(matches!(bench.attach(2)[..], [ToFrontend::Disconnect(ConnId { slot: 2, .. })]));
 }
 
 #[test]
@@ -260,18 +260,21 @@ fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     bench.request(LinkId(7), OpCode::CreateSession);
     let (timeout_ms, seen, is_password_right, now) = (TIMEOUT_MS, Zxid::ZERO, true, bench.now());
     bench.replica.handle(
-        ToReplica::Attach { origin: conn(1), session: SESSION, timeout_ms, seen, is_password_right, moved_after: None },
+        ToReplica::Resume { origin: conn(1), session: SESSION, timeout_ms, seen, is_password_right, moved_after: None },
         now,
     );
     assert_eq!(bench.told(), [""; 0]);
     bench.settle();
-    let told: Vec<ToServe> = std::iter::from_fn(|| bench.to_serve.pop()).collect();
-    let [ToServe::Committed(batch), ToServe::Attached { .. }] = &told[..] else { panic!("{told:?}") };
+    let told: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();
+    let [ToFrontend::Committed(batch), ToFrontend::SessionGranted { .. }] = &told[..] else { panic!("{told:?}") };
     assert!(batch[0].txn.is_fence());
     let mut told = bench.attach(2);
     bench.settle();
-    told.extend(std::iter::from_fn(|| bench.to_serve.pop()));
-    assert!(matches!(told[..], [ToServe::Kicked(_), ToServe::Committed(_), ToServe::Attached { .. }]), "{told:?}");
+    told.extend(std::iter::from_fn(|| bench.to_frontends.pop()));
+    assert!(
+        matches!(told[..], [ToFrontend::Disconnect(_), ToFrontend::Committed(_), ToFrontend::SessionGranted { .. }]),
+        "{told:?}"
+    );
 }
 
 /// kazoo starts its xids again on each connection. They must not be taken for those of the abandoned one.
@@ -333,10 +336,10 @@ fn a_move_is_refused_once_the_client_has_resumed_its_session() {
     let after = bench.replica.prepared;
     let mut moves = |moved_after| {
         let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
-        bench.ask(|_| ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right: true, moved_after })
+        bench.ask(|_| ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right: true, moved_after })
     };
-    assert!(matches!(moves(Some(before))[..], [ToServe::Unknown { .. }]));
-    assert!(matches!(moves(Some(after))[..], [ToServe::Kicked(_), ToServe::Attached { .. }]));
+    assert!(matches!(moves(Some(before))[..], [ToFrontend::Unknown { .. }]));
+    assert!(matches!(moves(Some(after))[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted { .. }]));
 }
 
 /// Regression: the session had moved without a fence, and its old connection wrote under the next leader.
@@ -357,8 +360,11 @@ fn a_move_does_not_overtake_the_writes_that_a_zookeeper_leader_has_queued() {
     let (origin, session, timeout_ms, seen) = (conn(2), SESSION, TIMEOUT_MS, Zxid::ZERO);
     let moved_after = Some(Zxid::new(Epoch::new(EPOCH), 1));
     let told =
-        bench.ask(|_| ToReplica::Attach { origin, session, timeout_ms, seen, is_password_right: true, moved_after });
-    assert!(matches!(told[..], [ToServe::Kicked(_), ToServe::Kicked(ConnId { slot: 2, .. })]), "{told:?}");
+        bench.ask(|_| ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right: true, moved_after });
+    assert!(
+        matches!(told[..], [ToFrontend::Disconnect(_), ToFrontend::Disconnect(ConnId { slot: 2, .. })]),
+        "{told:?}"
+    );
     assert_eq!(bench.requests(), [""; 0]);
 }
 

@@ -1,0 +1,198 @@
+//! Audit logging of client writes. Each line includes the outcome and is written before the reply is sent.
+//!
+//! A write is remembered when it is forwarded to the replica. It is logged when it is committed or rejected, even if
+//! its client has disconnected meanwhile. Memory is bounded by the number of writes outstanding at the replica.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use config::Audit;
+use ids::SessionId;
+use proto::opcode::OpCode;
+use proto::record as wire;
+use tree::acl::{Identity, letters};
+use tree::apply::OpResult;
+use tree::request::{CreateKind, Request};
+use tree::txn::{Txn, TxnOp};
+
+use super::java_address;
+use crate::frontend::Frontend;
+use crate::mailbox::messages::{ConnId, ReplyTo};
+use crate::security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
+
+/// A write whose outcome is not known yet.
+#[derive(Debug)]
+struct PendingWrite {
+    session: SessionId,
+    identities: Arc<[Identity]>,
+    ip: String,
+    op: OpCode,
+    body: Bytes,
+}
+
+/// The audit state of one frontend.
+#[derive(Debug, Default)]
+pub(crate) struct Auditor {
+    pending: HashMap<(ConnId, u32), PendingWrite>,
+    pub(crate) batch: AuditBatch,
+}
+
+impl Auditor {
+    /// Writes the lines of this turn, before its replies are sent.
+    pub(crate) fn write(&mut self) {
+        self.batch.write();
+    }
+
+    /// Returns the number of pending writes.
+    #[cfg(test)]
+    pub(crate) fn pending_count(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Drops all pending writes. The server has lost its leader, so their outcome will never be reported.
+    pub(crate) fn forget_all(&mut self) {
+        self.pending.clear();
+    }
+}
+
+/// Returns the audit log's name for the requested node type.
+fn node_type(kind: CreateKind, flags: i32) -> &'static str {
+    match (kind, flags) {
+        (CreateKind::Container, _) | (_, 4) => "container",
+        (_, 1) => "ephemeral",
+        (_, 2) => "persistent_sequential",
+        (_, 3) => "ephemeral_sequential",
+        (_, 5) => "persistent_with_ttl",
+        (_, 6) => "persistent_sequential_with_ttl",
+        _ => "persistent",
+    }
+}
+
+/// The operation, path, node type and ACL of a request, as far as it has them.
+type AuditFields = (&'static str, Option<String>, Option<&'static str>, Option<String>);
+
+/// Returns the audit fields of a request, or `None` if it is not audited.
+fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
+    let text = |path: Option<&str>| path.map(str::to_owned);
+    Some(match request {
+        Request::Create(create) => ("create", text(create.path), Some(node_type(create.kind, create.flags)), None),
+        Request::Delete { path, .. } => ("delete", text(*path), None, None),
+        Request::SetData { path, .. } => ("setData", text(*path), None, None),
+        Request::SetAcl { path, acl, .. } => {
+            let entry = |entry: &tree::acl::AclEntry<'_>| {
+                format!("{}:{}:{}", entry.scheme.unwrap_or("null"), entry.id.unwrap_or("null"), letters(entry.perms))
+            };
+            ("setAcl", text(*path), None, Some(acl.iter().flatten().map(entry).collect()))
+        }
+        Request::Multi(_) => ("multiOperation", None, None, None),
+        Request::Reconfig { .. } => ("reconfig", None, None, None),
+        _ => return None,
+    })
+}
+
+/// Returns a client's user names, separated by commas.
+pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tree::scheme::Schemes) -> String {
+    let names = identities.iter().filter(|identity| settings.lists_digests || &*identity.scheme != "digest");
+    let names: Vec<&str> = names.map(|identity| schemes.user_name(identity)).filter(|name| !name.is_empty()).collect();
+    names.join(",")
+}
+
+impl PendingWrite {
+    /// Calls `say` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
+    fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, say: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+        let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body) else { return };
+        let request = codec::request::to_tree(&decoded);
+        let reconfig = || Some(("reconfig", None, None, None));
+        let fields = match (&request, self.op) {
+            (Some(request), _) => audit_fields(request),
+            (None, OpCode::Reconfig) => reconfig(),
+            (None, _) => None,
+        };
+        let Some(fields) = fields else { return };
+        let done = txn.filter(|(_, result)| is_success(result));
+        match (done, &request) {
+            (None, _) => say(fields, AuditOutcome::Failure),
+            (Some((txn, _)), Some(Request::Multi(parts))) => {
+                let TxnOp::Multi(ops) = &txn.op else { return };
+                for (op, part) in ops.iter().zip(parts) {
+                    let Some((operation, _, node_type, _)) = audit_fields(part) else { continue };
+                    // ZooKeeper leaves these out.
+                    if operation != "setAcl" {
+                        say((operation, op.path().map(str::to_owned), node_type, None), AuditOutcome::Success);
+                    }
+                }
+            }
+            (Some((txn, _)), _) => {
+                let (operation, path, node_type, acl) = fields;
+                say((operation, txn.op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success);
+            }
+        }
+    }
+}
+
+fn is_success(result: &OpResult<'_>) -> bool {
+    match result {
+        OpResult::Error(_) => false,
+        OpResult::Multi(parts) => !parts.iter().any(|part| matches!(part, OpResult::Error(_))),
+        _ => true,
+    }
+}
+
+impl Frontend {
+    /// Remembers a write that is forwarded to the replica.
+    pub(crate) fn remember_for_audit(&mut self, reply_to: ReplyTo, op: OpCode, body: &Bytes) {
+        if self.settings.audit.is_none() {
+            return;
+        }
+        let Some(conn) = self.conn(reply_to.origin.conn) else { return };
+        let underway = PendingWrite {
+            session: conn.session,
+            identities: Arc::clone(&conn.identities),
+            ip: java_address(conn.link.peer_addr().ip()),
+            op,
+            body: body.clone(),
+        };
+        self.audit.pending.insert((reply_to.origin.conn, reply_to.request_id), underway);
+    }
+
+    /// Logs the outcome of a write by one of this frontend's clients.
+    pub(crate) fn audit(&mut self, id: ConnId, request_id: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
+        let Some(settings) = &self.settings.audit else { return };
+        let Some(underway) = self.audit.pending.remove(&(id, request_id)) else { return };
+        let users = user_names(&underway.identities, settings, &self.settings.schemes);
+        let batch = &mut self.audit.batch;
+        underway.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
+            let event = AuditEvent {
+                session: Some(underway.session),
+                user: &users,
+                ip: Some(&underway.ip),
+                operation,
+                znode: znode.as_deref(),
+                znode_type,
+                acl: acl.as_deref(),
+                outcome,
+            };
+            batch.add(settings, &event);
+        });
+    }
+
+    /// Logs the deletion of a closing session's ephemeral nodes. Each server logs this once, on core 0.
+    pub(crate) fn audit_end(&mut self, session: SessionId) {
+        let Some(settings) = self.settings.audit.as_ref().filter(|_| self.index == 0) else { return };
+        let tree = self.tree.borrow();
+        for path in tree.ephemerals_of(session, "") {
+            let event = AuditEvent {
+                session: Some(session),
+                user: &OWN_USER,
+                ip: None,
+                operation: "ephemeralZNodeDeletionOnSessionCloseOrExpire",
+                znode: Some(&path),
+                znode_type: None,
+                acl: None,
+                outcome: AuditOutcome::Success,
+            };
+            self.audit.batch.add(settings, &event);
+        }
+    }
+}

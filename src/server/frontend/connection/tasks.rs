@@ -1,0 +1,447 @@
+//! The tasks of a frontend: one accepts connections for all frontends, one adopts the connections handed to this frontend,
+//! one per connection reads, and one expires slow handshakes.
+//!
+//! Each address has one listening socket, and every connection goes to the frontend that has the fewest. With a socket per
+//! core (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
+//! connections. A second server run by the same user would also start on the same port without an error.
+//!
+//! Invariant: no borrow of a role is held across an await.
+
+mod secure;
+
+use std::cell::{RefCell, RefMut};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use config::{Config, LocalSettings};
+use futures_lite::StreamExt as _;
+use ids::Millis;
+use net::buffer::{Pool, ReceiveBuffer, ReplyBuffer};
+use net::conn::{Connection, ConnectionOptions, Flushed};
+use net::listener::{ListenAddress, ListenOptions, Listener};
+use proto::proxy_protocol::Header;
+use runtime::blocking::ThreadPool;
+use runtime::sleep;
+use tree::code::Code;
+
+use super::client_link::ClientLink;
+use super::incoming::{IncomingConnection, PortTlsMode};
+use super::proxy_port::{self, HeaderReader};
+use super::tls::ClientTlsAcceptor;
+use crate::error::RunError;
+use crate::executor::shared::Shared;
+use crate::executor::turn::Roles;
+use crate::frontend::ReaderAction;
+use crate::frontend::four_letter::command::FourLetterCommand;
+use crate::frontend::four_letter::status_report::StatusReport;
+use crate::frontend::inspect::browse::{NodeQuery, NodeView, browse};
+use crate::frontend::inspect::status_query::STATUS_QUERY_TIMEOUT;
+use crate::frontend::limits::budget::CHECK_INTERVAL;
+use crate::mailbox::messages::ConnId;
+use crate::mailbox::{Inlet, Outlet};
+use crate::process::memory;
+use crate::process::reload::Reloads;
+use crate::task::clock::Now;
+use crate::task::notify::Notify;
+use crate::task::request_channel::RequestChannel;
+
+/// How long a client has to read its last reply and close its side.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to retry binding a port that is in use, and the pause between attempts.
+const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+const BIND_RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long accepting pauses when a frontend's hand-over channel is full. The kernel's backlog holds new connections
+/// meanwhile.
+const HAND_OVER_PAUSE: Duration = Duration::from_millis(1);
+
+/// The number of connections accepted before yielding to other tasks: a few milliseconds of work.
+const ACCEPT_SLICE: u64 = 64;
+
+/// Connections that have not finished their handshake, oldest first.
+type Handshaking = RefCell<VecDeque<(Millis, ConnId)>>;
+
+/// A listening socket for clients, and its TLS mode (`None` for plaintext only).
+pub type ClientListener = (Listener, Option<PortTlsMode>);
+
+impl ClientLink for Connection {
+    fn peer_addr(&self) -> SocketAddr {
+        self.peer_addr()
+    }
+
+    fn is_sealed(&self) -> bool {
+        self.is_tls()
+    }
+
+    fn outbox(&self) -> RefMut<'_, ReplyBuffer> {
+        self.outbox()
+    }
+
+    fn pending_bytes(&self) -> usize {
+        self.pending_bytes()
+    }
+
+    fn try_flush(&self) -> io::Result<Flushed> {
+        self.try_flush()
+    }
+
+    fn flush_rest(self: Rc<Self>, resume: Rc<Notify>) {
+        runtime::spawn(async move {
+            if self.flush().await.is_err() {
+                self.close();
+            }
+            resume.notify();
+        })
+        .detach();
+    }
+
+    fn close(&self) {
+        self.close();
+    }
+
+    fn abandon(&self) {
+        self.abandon();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_closed()
+    }
+}
+
+/// The state that a frontend's connection tasks share.
+pub struct Connections {
+    roles: Rc<Roles>,
+    shared: Arc<Shared>,
+    /// The frontend's index.
+    number: u16,
+    pool: Rc<Pool>,
+    handshaking: Handshaking,
+    headers: HeaderReader,
+    /// `None` without TLS.
+    tls_acceptor: Option<ClientTlsAcceptor>,
+}
+
+impl Connections {
+    /// Creates the shared state, with no connections.
+    pub fn new(
+        roles: Rc<Roles>,
+        shared: Arc<Shared>,
+        number: u16,
+        pool: Rc<Pool>,
+        acceptor: Option<ClientTlsAcceptor>,
+    ) -> Connections {
+        let (handshaking, headers) = (Handshaking::default(), HeaderReader::default());
+        Connections { roles, shared, number, pool, handshaking, headers, tls_acceptor: acceptor }
+    }
+
+    /// Accepts connections until a listening socket fails. Runs on core 0; `others` are the frontends from 1 on.
+    ///
+    /// # Errors
+    /// If a listening socket fails.
+    pub async fn accept(
+        self: Rc<Self>,
+        listeners: Vec<ClientListener>,
+        others: Vec<Outlet<IncomingConnection>>,
+    ) -> io::Result<()> {
+        assert_eq!(self.number, 0, "the first serving core accepts");
+        // Poll all sockets in one task, so that cancelling it stops them all.
+        let mut accepting: Vec<_> =
+            listeners.iter().map(|listener| Box::pin(self.accept_from(listener, &others))).collect();
+        poll_fn(|context| {
+            let mut polled = accepting.iter_mut().map(|accepting| accepting.as_mut().poll(context));
+            polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
+    }
+
+    async fn accept_from(
+        self: &Rc<Self>,
+        (listener, tls_mode): &ClientListener,
+        others: &[Outlet<IncomingConnection>],
+    ) -> io::Result<()> {
+        let mut count = 0_u64;
+        loop {
+            count += 1;
+            if count.is_multiple_of(ACCEPT_SLICE) {
+                runtime::yield_now().await;
+            }
+            let accepted = IncomingConnection { accepted: listener.accept_any().await?, tls_mode: *tls_mode };
+            let frontend = self.shared.assign();
+            if frontend == self.number {
+                self.start_serving(accepted);
+                continue;
+            }
+            let other = &others[usize::from(frontend) - 1];
+            while other.is_full() {
+                sleep(HAND_OVER_PAUSE).await;
+            }
+            other.post(accepted);
+            other.dispatch();
+        }
+    }
+
+    /// Serves the connections that the accepting core hands to this one.
+    pub async fn take_over(self: Rc<Self>, inlet: Inlet<IncomingConnection>) {
+        while let Some(arrivals) = inlet.receive().await {
+            arrivals.into_iter().for_each(|arrival| self.start_serving(arrival));
+        }
+    }
+
+    fn start_serving(self: &Rc<Self>, IncomingConnection { accepted, tls_mode }: IncomingConnection) {
+        let Ok(link) = accepted.bind(&self.pool) else {
+            return self.shared.unassign(self.number);
+        };
+        if self.roles.frontend().expects_header(&link) {
+            runtime::spawn(Rc::clone(self).read_header(link, tls_mode)).detach();
+        } else {
+            self.register(link, tls_mode, ReceiveBuffer::new(&self.pool), None);
+        }
+    }
+
+    /// Registers a connection on the PROXY protocol port once its client is known.
+    async fn read_header(self: Rc<Self>, mut link: Connection, tls_mode: Option<PortTlsMode>) {
+        let (sender, mut inbox) = (link.peer_addr(), ReceiveBuffer::new(&self.pool));
+        let settings = Rc::clone(&self.roles.frontend().settings);
+        match self.headers.read(&link, &mut inbox, &settings.config.local).await {
+            Ok(header) => {
+                link.set_peer_addr(header.addresses.map_or(sender, |(client, _)| client));
+                self.register(link, tls_mode, inbox, Some((sender, &header)));
+            }
+            Err(rejection) => {
+                self.roles.frontend().report_header_rejection(sender, &rejection);
+                self.shared.unassign(self.number);
+            }
+        }
+    }
+
+    /// Admits a connection within the limits, and starts its reader task. `inbox` has the bytes received so far.
+    fn register(
+        self: &Rc<Self>,
+        link: Connection,
+        tls_mode: Option<PortTlsMode>,
+        inbox: ReceiveBuffer,
+        forwarded: Option<(SocketAddr, &Header)>,
+    ) {
+        let (link, now) = (Rc::new(link), Now::read());
+        let Some((id, resume)) = self.roles.serve(now, |frontend| frontend.connect(link.clone(), now)) else {
+            link.close();
+            return self.shared.unassign(self.number);
+        };
+        if let Some((sender, header)) = forwarded {
+            self.roles.frontend().apply_header(id, sender, header);
+        }
+        self.handshaking.borrow_mut().push_back((now.monotonic, id));
+        if tls_mode != Some(PortTlsMode::Required) {
+            self.shared.count_plain(link.peer_addr().ip());
+        }
+        let this = Rc::clone(self);
+        match tls_mode {
+            None => self.roles.spawn_client(move || serve(Rc::clone(&this.roles), link, id, resume, inbox)),
+            Some(tls_mode) => self.roles.spawn_client(move || this.serve_tls(link, id, resume, inbox, tls_mode)),
+        }
+    }
+
+    /// Closes connections whose handshake takes longer than `timeout_ms`, rounded up to a multiple of it as in
+    /// ZooKeeper's expiry queue.
+    pub async fn expire_handshakes(self: Rc<Self>, timeout_ms: i64) {
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+        loop {
+            sleep(timeout).await;
+            let now = crate::task::clock::monotonic().to_i64();
+            loop {
+                let due =
+                    self.handshaking.borrow().front().is_some_and(|(since, _)| since.to_i64() + timeout_ms <= now);
+                if !due {
+                    break;
+                }
+                let Some((_, id)) = self.handshaking.borrow_mut().pop_front() else { break };
+                self.roles.frontend().expire_handshake(id);
+            }
+        }
+    }
+}
+
+async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<Notify>, mut inbox: ReceiveBuffer) {
+    loop {
+        let now = Now::read();
+        let next = roles.serve_client(now, |frontend| frontend.on_bytes(id, &mut inbox, now));
+        match next {
+            ReaderAction::Receive => match link.receive(&mut inbox).await {
+                Ok(0) | Err(_) => break,
+                Ok(_) => roles.frontend().prefetch_received(&inbox),
+            },
+            ReaderAction::Wait => resume.wait().await,
+            ReaderAction::Yield => runtime::yield_now().await,
+            ReaderAction::Finish => {
+                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
+                break;
+            }
+            ReaderAction::Close => break,
+        }
+    }
+    drop((link, inbox));
+    while roles.serve_client(Now::read(), |frontend| frontend.disconnect_in_slices(id)) {
+        runtime::yield_now().await;
+    }
+}
+
+/// Writes long replies slice by slice.
+pub async fn step_long_answers(roles: Rc<Roles>) {
+    let work = Rc::clone(&roles.frontend().listing_work);
+    loop {
+        work.wait().await;
+        loop {
+            let now = Now::read();
+            if !roles.serve(now, |frontend| frontend.step_long_answers(now)) {
+                break;
+            }
+            runtime::yield_now().await;
+        }
+    }
+}
+
+/// Periodically checks paused and stalled connections, and returns free memory to the OS.
+pub async fn check_connections(roles: Rc<Roles>) {
+    let pool = ThreadPool::serial("memory");
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let now = Now::read();
+        roles.serve(now, |frontend| frontend.check_connections(now));
+        let is_calm = roles.frontend().should_release_memory(now);
+        if is_calm {
+            // If no thread can be started, the allocator keeps the memory for reuse.
+            drop(pool.run(memory::release).await);
+        }
+    }
+}
+
+/// Sends the replies that earlier turns have left over.
+pub async fn flush_rest(roles: Rc<Roles>) {
+    let work = Rc::clone(&roles.frontend().flush_work);
+    loop {
+        work.wait().await;
+        while roles.frontend().has_unsent() {
+            runtime::yield_now().await;
+            roles.settle(Now::read());
+        }
+    }
+}
+
+/// Returns the listen backlog to request. The kernel may cap it.
+pub fn accept_queue(local: &LocalSettings) -> u32 {
+    local.listen_backlog.unwrap_or(ListenOptions::default().backlog.unsigned_abs())
+}
+
+/// Binds the client ports. A port that is in use is retried for a while: the kernel tears down a killed server's
+/// io_uring instances and listening sockets asynchronously, so its successor may start before they are gone.
+///
+/// # Errors
+/// If a port cannot be bound.
+pub async fn listen(config: &Config, pool: &Rc<Pool>) -> Result<Vec<ClientListener>, RunError> {
+    let local = &config.local;
+    let mut listeners = Vec::new();
+    let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
+    if local.client_port != 0 || secure.is_none() {
+        let tls_mode = local.tls.as_ref().filter(|tls| tls.is_plain_port_shared).map(|_| PortTlsMode::Optional);
+        let bound = listen_at(local, &local.client_addresses, local.client_port, pool).await?;
+        listeners.extend(bound.into_iter().map(|listener| (listener, tls_mode)));
+    }
+    if let Some((addresses, port)) = secure {
+        let bound = listen_at(local, addresses, *port, pool).await?;
+        listeners.extend(bound.into_iter().map(|listener| (listener, Some(PortTlsMode::Required))));
+    }
+    if let Some((addresses, port)) = local.proxy_protocol_port() {
+        let bound = listen_at(local, addresses, port, pool).await?;
+        listeners.extend(bound.into_iter().map(|listener| (listener, proxy_port::tls_mode(local))));
+    }
+    Ok(listeners)
+}
+
+async fn listen_at(
+    local: &LocalSettings,
+    addresses: &[IpAddr],
+    port: u16,
+    pool: &Rc<Pool>,
+) -> Result<Vec<Listener>, RunError> {
+    let at: Vec<SocketAddr> = addresses.iter().map(|address| SocketAddr::new(*address, port)).collect();
+    let options = ListenOptions {
+        backlog: i32::try_from(accept_queue(local)).unwrap_or(i32::MAX),
+        connection: ConnectionOptions { keepalive: local.client_tcp_keep_alive },
+    };
+    let give_up = runtime::now() + BIND_RETRY_TIMEOUT;
+    let bound = loop {
+        let bound = match &at[..] {
+            [] => Listener::bind(ListenAddress::Any { port }, &options, pool).map(|listener| vec![listener]),
+            at => Listener::bind_each(at, &options, pool),
+        };
+        match bound {
+            Err(error) if error.kind() == ErrorKind::AddrInUse && runtime::now() < give_up => {
+                sleep(BIND_RETRY_PAUSE).await;
+            }
+            bound => break bound,
+        }
+    };
+    bound.map_err(|source| {
+        let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        let addresses = if addresses.is_empty() { "every address".to_owned() } else { addresses.join(", ") };
+        RunError::Listen { address: addresses, port, source }
+    })
+}
+
+/// Serves status queries from other threads.
+pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
+    loop {
+        let (request, now) = (channel.next().await, Now::read());
+        roles.serve(now, |frontend| frontend.query_status_for_thread(request.body, request.reply, now));
+    }
+}
+
+/// Serves node queries from other threads, concurrently.
+pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
+    loop {
+        let request = channel.next().await;
+        runtime::spawn(browse(Rc::clone(&roles), request.body, request.reply)).detach();
+    }
+}
+
+/// Applies reloaded settings.
+pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
+    let mut seen = 0;
+    loop {
+        let config = reloads.next(&mut seen).await;
+        roles.frontend().reload(Config::clone(&config));
+    }
+}
+
+/// Times out status queries that wait for an unresponsive core.
+pub async fn time_out_status_queries(roles: Rc<Roles>) {
+    let work = Rc::clone(&roles.frontend().status_work);
+    loop {
+        work.wait().await;
+        loop {
+            // With one executor, every query completes in the turn that started it.
+            if !roles.serve(Now::read(), |frontend| frontend.has_status_queries()) {
+                break;
+            }
+            sleep(STATUS_QUERY_TIMEOUT / 4).await;
+            let now = Now::read();
+            roles.serve(now, |frontend| frontend.expire_status_queries(now));
+        }
+    }
+}
+
+/// Sends clients the results of their Kerberos ticket verification.
+pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
+    let Some(mut results) = roles.frontend().kerberos.results.take() else { return };
+    while let Some(results) = results.next().await {
+        let now = Now::read();
+        roles.serve(now, |frontend| frontend.on_verified(results));
+    }
+}

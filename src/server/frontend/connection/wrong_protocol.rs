@@ -1,0 +1,133 @@
+//! Detects peers that use another protocol on the client port, and logs which protocol it is and how to fix it.
+//!
+//! Each frontend logs at most one warning per protocol per [`WARNING_INTERVAL`], with the number of suppressed
+//! warnings. A health check may connect every second, and a misconfigured fleet of clients retries forever.
+
+use std::time::{Duration, Instant};
+
+use proto::frame::FrameError;
+
+use super::Phase;
+use crate::frontend::Frontend;
+use crate::mailbox::messages::ConnId;
+use crate::task::clock::Now;
+
+/// Minimum time between two warnings about the same protocol.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The protocol that a connection's first bytes indicate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum WrongProtocol {
+    Tls,
+    Http,
+    Proxy,
+    Unknown,
+}
+
+impl WrongProtocol {
+    const COUNT: usize = 4;
+
+    /// Detects the protocol from the four bytes where the frame length belongs. None of these patterns is a valid
+    /// length for a first frame.
+    fn of(first: [u8; 4]) -> WrongProtocol {
+        match &first {
+            // A TLS handshake record. Every version since SSL 3.0 has major version 3.
+            [0x16, 3, ..] => WrongProtocol::Tls,
+            b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"CONN" | b"DELE" | b"PRI " => WrongProtocol::Http,
+            b"PROX" | b"\r\n\r\n" => WrongProtocol::Proxy,
+            _ => WrongProtocol::Unknown,
+        }
+    }
+
+    fn explain(self) -> &'static str {
+        match self {
+            WrongProtocol::Tls => {
+                "a client used TLS on the plaintext client port: connect it to secureClientPort, or set \
+                     client.portUnification=true"
+            }
+            WrongProtocol::Http => {
+                "received an HTTP request on the client port: a health check should send ruok or only open a \
+                     TCP connection"
+            }
+            WrongProtocol::Proxy => {
+                "received an unexpected PROXY header: point the load balancer to ringkeeper.proxyProtocolPort and let \
+                     it send one header of version 2, or disable the PROXY protocol there"
+            }
+            WrongProtocol::Unknown => {
+                "closing a connection that did not start with a ConnectRequest: check what is running at the \
+                     peer's address"
+            }
+        }
+    }
+}
+
+/// The warning throttle state for each protocol.
+#[derive(Debug, Default)]
+pub struct WrongProtocolLog([LastWarning; WrongProtocol::COUNT]);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct LastWarning {
+    at: Option<Instant>,
+    suppressed: u64,
+}
+
+impl WrongProtocolLog {
+    /// If a warning may be logged now, returns how many were suppressed for this protocol.
+    fn should_warn(&mut self, protocol: WrongProtocol, now: Instant) -> Option<u64> {
+        let told = &mut self.0[protocol as usize];
+        if told.at.is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL) {
+            told.suppressed += 1;
+            return None;
+        }
+        told.at = Some(now);
+        Some(std::mem::take(&mut told.suppressed))
+    }
+}
+
+impl Frontend {
+    /// Logs a frame with an invalid length.
+    pub(crate) fn log_invalid_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
+        if phase == Phase::Handshake {
+            return self.log_wrong_protocol(id, error.raw.to_be_bytes(), now);
+        }
+        let peer = self.peer(id);
+        tracing::warn!(?peer, %error, "closing a connection that sent an invalid frame length (the limit is jute.maxbuffer)");
+    }
+
+    /// Logs a connection that starts with the bytes `first` instead of a ConnectRequest.
+    pub(crate) fn log_wrong_protocol(&mut self, id: ConnId, first: [u8; 4], now: Now) {
+        let protocol = WrongProtocol::of(first);
+        if let Some(passed_over) = self.wrong_protocol_log.should_warn(protocol, now.instant)
+            && let Some(peer) = self.peer(id)
+        {
+            tracing::warn!(%peer, passed_over, "{}", protocol.explain());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn protocols_are_detected_by_their_first_bytes() {
+        let cases = [
+            ([0x16, 3, 1, 2], WrongProtocol::Tls),
+            (*b"GET ", WrongProtocol::Http),
+            (*b"PROX", WrongProtocol::Proxy),
+            ([0, 0, 0, 44], WrongProtocol::Unknown),
+        ];
+        for (first, protocol) in cases {
+            assert_eq!(WrongProtocol::of(first), protocol);
+        }
+    }
+
+    #[test]
+    fn each_protocol_is_throttled_separately() {
+        let (mut strangers, now) = (WrongProtocolLog::default(), Instant::now());
+        assert_eq!(strangers.should_warn(WrongProtocol::Http, now), Some(0));
+        assert!((0..100).all(|_| strangers.should_warn(WrongProtocol::Http, now).is_none()));
+        assert_eq!(strangers.should_warn(WrongProtocol::Tls, now), Some(0));
+        assert_eq!(strangers.should_warn(WrongProtocol::Http, now + WARNING_INTERVAL), Some(100));
+    }
+}

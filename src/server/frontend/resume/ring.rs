@@ -1,0 +1,240 @@
+//! A frontend's record of its recent transactions: the reply to each, and the nodes that it changed.
+//!
+//! The ring is a queue of chunks. Transactions are appended to the newest, and the oldest is dropped as a whole. Memory is
+//! therefore allocated per chunk, not per transaction.
+//!
+//! Invariant: the ring has the outcome of every applied transaction after its floor, and holds at most its limit in bytes.
+//! That includes the ACLs, which it may keep alive after the tree has dropped them.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use ids::{SessionId, Xid, Zxid};
+use proto::jute::Writer;
+use proto::record::ReplyHeader;
+use tree::acl::{Acl, AclList};
+use tree::apply::OpResult;
+use tree::code::Code;
+use tree::effects::{ChangeKind, Effects, NodeChange};
+use tree::txn::Txn;
+
+use crate::frontend::reply::encode_result;
+
+/// The size at which a chunk is closed, unless the ring would then have fewer than [`CHUNKS_MIN`].
+const CHUNK_BYTES: usize = 64 * 1024;
+const CHUNKS_MIN: usize = 16;
+
+/// How many of a chunk's latest ACLs are searched for an equal one.
+const ACLS_SEARCHED_MAX: usize = 8;
+
+/// The outcomes of the most recent transactions.
+#[derive(Debug)]
+pub struct ResultRing {
+    limit_bytes: usize,
+    /// Whether the tree is known to match its zxid. A ZooKeeper leader's snapshot may contain parts of later transactions,
+    /// whose results and changes are then wrong.
+    is_tree_exact: bool,
+    /// `None` while nothing is recorded.
+    floor: Option<Zxid>,
+    /// Oldest first. None is empty.
+    closed: VecDeque<Chunk>,
+    closed_bytes: usize,
+    open: Chunk,
+}
+
+/// The outcome of one transaction.
+#[derive(Clone, Copy)]
+pub struct Outcome<'r> {
+    chunk: &'r Chunk,
+    entry: &'r Entry,
+}
+
+/// The reply to a write.
+pub struct Reply<'r> {
+    /// The write's xid, zxid and error code.
+    pub header: ReplyHeader,
+    /// The encoded record that follows the header.
+    pub record: &'r [u8],
+}
+
+impl ResultRing {
+    /// Creates a ring that does not record yet. With a limit of 0 it never does.
+    pub fn new(limit_bytes: usize, is_tree_exact: bool) -> ResultRing {
+        let (closed, open) = (VecDeque::new(), Chunk::default());
+        ResultRing { limit_bytes, is_tree_exact, floor: None, closed, closed_bytes: 0, open }
+    }
+
+    /// Starts recording after the `applied` zxid, if it can and has not started yet. Returns whether it records.
+    pub fn start(&mut self, applied: Zxid) -> bool {
+        if self.floor.is_none() && self.is_tree_exact && self.limit_bytes > 0 {
+            self.floor = Some(applied);
+        }
+        self.floor.is_some()
+    }
+
+    /// Forgets everything, and cannot start again before [`on_caught_up`](ResultRing::on_caught_up).
+    pub fn on_tree_replaced(&mut self) {
+        *self = ResultRing::new(self.limit_bytes, false);
+    }
+
+    /// Called when the member is in step with a leader.
+    pub fn on_caught_up(&mut self) {
+        self.is_tree_exact = true;
+    }
+
+    /// Returns the zxid after which the ring has every outcome, or `None` if it does not record.
+    pub fn floor(&self) -> Option<Zxid> {
+        self.floor
+    }
+
+    /// Returns the memory that it uses, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.closed.capacity() * size_of::<Chunk>() + self.closed_bytes + self.open.held_bytes()
+    }
+
+    /// Records a transaction that has just been applied. The ring must have started.
+    pub fn record(&mut self, txn: &Txn, result: &OpResult<'_>, effects: &Effects) {
+        if is_moved(result) {
+            return;
+        }
+        self.open.push(txn, result, effects);
+        if self.open.held_bytes() >= CHUNK_BYTES.min(self.limit_bytes / CHUNKS_MIN) {
+            let mut chunk = std::mem::take(&mut self.open);
+            chunk.shrink_to_fit();
+            self.closed_bytes += chunk.held_bytes();
+            self.closed.push_back(chunk);
+        }
+        while self.held_bytes() > self.limit_bytes
+            && let Some(oldest) = self.closed.pop_front()
+        {
+            self.closed_bytes -= oldest.held_bytes();
+            self.floor = oldest.last_zxid();
+        }
+    }
+
+    /// Returns the outcomes after `zxid` in order, or `None` if some of them are missing.
+    pub fn after(&self, zxid: Zxid) -> Option<impl Iterator<Item = Outcome<'_>>> {
+        self.floor.filter(|floor| *floor <= zxid)?;
+        let first = self.closed.partition_point(|chunk| chunk.last_zxid() <= Some(zxid));
+        Some(self.closed.range(first..).chain([&self.open]).flat_map(move |chunk| {
+            let first = chunk.entries.partition_point(|entry| entry.zxid <= zxid);
+            chunk.entries[first..].iter().map(move |entry| Outcome { chunk, entry })
+        }))
+    }
+}
+
+impl<'r> Outcome<'r> {
+    /// Returns the transaction's zxid.
+    pub fn zxid(self) -> Zxid {
+        self.entry.zxid
+    }
+
+    /// Returns the changed nodes in firing order.
+    pub fn changes(self) -> impl Iterator<Item = NodeChange<'r>> {
+        let Chunk { changes, paths, acls, .. } = self.chunk;
+        changes[self.entry.changes.clone()].iter().map(|change| NodeChange {
+            kind: change.kind,
+            path: &paths[change.path.clone()],
+            acl: &acls[change.acl as usize],
+            parent_acl: &acls[change.parent_acl as usize],
+        })
+    }
+
+    /// Returns the reply, if the transaction is a write of `session`.
+    pub fn reply_to(self, session: SessionId) -> Option<Reply<'r>> {
+        let Entry { zxid, cxid, code, ref record, .. } = *self.entry;
+        let header = ReplyHeader { xid: cxid.to_i32(), zxid: zxid.to_wire(), err: code };
+        (self.entry.session == session).then(|| Reply { header, record: &self.chunk.records[record.clone()] })
+    }
+}
+
+/// Returns whether a request was refused because its session had moved. It was not executed, and the proxy sends it again.
+/// Fences have the same result. A ZooKeeper leader refuses a multi by failing its first operation.
+fn is_moved(result: &OpResult<'_>) -> bool {
+    match result {
+        OpResult::Multi(results) => results.iter().any(is_moved),
+        _ => result.header_code() == Code::SessionMoved.to_i32(),
+    }
+}
+
+/// Consecutive transactions. Their ranges and indexes refer to the chunk's own fields.
+#[derive(Debug, Default)]
+struct Chunk {
+    entries: Vec<Entry>,
+    records: Vec<u8>,
+    changes: Vec<Change>,
+    paths: String,
+    acls: Vec<AclList>,
+    /// The memory that the lists in `acls` point to.
+    acl_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    zxid: Zxid,
+    session: SessionId,
+    cxid: Xid,
+    code: i32,
+    record: Range<usize>,
+    changes: Range<usize>,
+}
+
+#[derive(Debug)]
+struct Change {
+    kind: ChangeKind,
+    path: Range<usize>,
+    acl: u32,
+    parent_acl: u32,
+}
+
+impl Chunk {
+    fn push(&mut self, txn: &Txn, result: &OpResult<'_>, effects: &Effects) {
+        let (record_start, changes_start) = (self.records.len(), self.changes.len());
+        encode_result(result, &mut Writer::new(&mut self.records));
+        for change in effects.changes() {
+            let path = self.paths.len()..self.paths.len() + change.path.len();
+            self.paths.push_str(change.path);
+            let (acl, parent_acl) = (self.index_of(change.acl), self.index_of(change.parent_acl));
+            self.changes.push(Change { kind: change.kind, path, acl, parent_acl });
+        }
+        let (record, changes) = (record_start..self.records.len(), changes_start..self.changes.len());
+        let Txn { zxid, session, cxid, .. } = *txn;
+        self.entries.push(Entry { zxid, session, cxid, code: result.header_code(), record, changes });
+    }
+
+    /// Returns the index of `acl`, which is added unless it was used recently.
+    fn index_of(&mut self, acl: &AclList) -> u32 {
+        let recent = (0..self.acls.len()).rev().take(ACLS_SEARCHED_MAX).find(|at| self.acls[*at] == *acl);
+        let at = recent.unwrap_or_else(|| {
+            let entry_bytes = |entry: &Acl| size_of::<Acl>() + entry.scheme.len() + entry.id.len();
+            self.acl_bytes += size_of::<AclList>() + acl.iter().map(entry_bytes).sum::<usize>();
+            self.acls.push(acl.clone());
+            self.acls.len() - 1
+        });
+        u32::try_from(at).expect("a transaction changes fewer than 2^31 nodes")
+    }
+
+    fn last_zxid(&self) -> Option<Zxid> {
+        self.entries.last().map(|entry| entry.zxid)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.entries.capacity() * size_of::<Entry>()
+            + self.records.capacity()
+            + self.changes.capacity() * size_of::<Change>()
+            + self.paths.capacity()
+            + self.acls.capacity() * size_of::<AclList>()
+            + self.acl_bytes
+    }
+
+    fn shrink_to_fit(&mut self) {
+        self.entries.shrink_to_fit();
+        self.records.shrink_to_fit();
+        self.changes.shrink_to_fit();
+        self.paths.shrink_to_fit();
+        self.acls.shrink_to_fit();
+    }
+}
+
+#[cfg(test)]
+mod tests;

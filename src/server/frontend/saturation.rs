@@ -1,0 +1,198 @@
+//! Logs a hint to raise `ringkeeper.servingCores` when reads keep a frontend's thread busy.
+//!
+//! A task samples the thread's CPU time and counters that the frontend keeps anyway, so a request costs nothing extra.
+//! [`SaturationDetector`] is pure, and decides from the samples.
+//!
+//! Invariant: the hint is logged only if following it would help. The machine has a CPU for another frontend, there are
+//! several connections to divide, and the load is mostly reads. Every frontend applies every write, so more frontends
+//! do not help with writes.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use config::Config;
+use ids::Millis;
+use runtime::sleep;
+use rustix::time::{ClockId, clock_gettime};
+use tuning::{Machine, PlanOptions};
+
+use super::Frontend;
+use crate::executor::turn::Roles;
+use crate::task::clock;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The share of the time that a saturated thread runs, in percent.
+const BUSY_PERCENT_MIN: i64 = 90;
+
+/// How long the thread must be saturated, in ms. A burst, such as all clients reconnecting, is over sooner.
+const SUSTAINED_MS: i64 = 15_000;
+
+/// The shortest time between two hints of a frontend, in ms.
+const HINT_PAUSE_MS: i64 = 3_600_000;
+
+/// The lowest number of requests per applied write at which reads count as the load. A write costs a frontend about
+/// twice as much as a read, so reads then take two thirds of its time.
+const REQUESTS_PER_WRITE_MIN: u64 = 5;
+
+/// Watches the frontend on this executor. Returns at once if more frontends are not possible.
+pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
+    let (mut detector, max) = {
+        let frontend = roles.frontend();
+        let options = plan_options(&frontend.settings.config);
+        let max = tuning::serving_cores_max(&cpus, &options);
+        let Some(detector) = SaturationDetector::new(frontend.frontend_count, max, options.spin_us, frontend.sample())
+        else {
+            return;
+        };
+        (detector, max)
+    };
+    loop {
+        sleep(SAMPLE_INTERVAL).await;
+        let frontend = roles.frontend();
+        if detector.on_sample(frontend.sample()) {
+            tracing::warn!(
+                "reads have saturated a serving core for {} s; to use more cores, raise ringkeeper.servingCores from {} \
+                 to at most {max} and restart the server; each serving core keeps its own copy of the data in memory",
+                SUSTAINED_MS / 1000,
+                frontend.frontend_count
+            );
+        }
+    }
+}
+
+/// Returns the settings that limit the number of frontends.
+fn plan_options(config: &Config) -> PlanOptions {
+    let (layout, spin_us) = (config.local.layout.clone(), config.local.spin_us);
+    PlanOptions { has_peers: config.membership.is_some(), layout, spin_us, ..PlanOptions::default() }
+}
+
+/// A frontend's totals at one moment.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Millis,
+    /// The CPU time of the frontend's thread, in ms.
+    cpu_ms: i64,
+    /// Requests of any kind from this frontend's clients.
+    requests: u64,
+    /// The last zxid applied. It counts the writes of all clients of the ensemble, and jumps in a new epoch.
+    zxid: u64,
+    connections: usize,
+}
+
+impl Frontend {
+    /// Takes a sample. This must run on the frontend's thread.
+    fn sample(&self) -> Sample {
+        let cpu = clock_gettime(ClockId::ThreadCPUTime);
+        Sample {
+            at: clock::monotonic(),
+            cpu_ms: cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000,
+            requests: self.requests.get(),
+            zxid: self.tree.borrow().last_zxid().to_u64(),
+            connections: self.connections,
+        }
+    }
+}
+
+/// Decides when to log the hint.
+#[derive(Debug)]
+struct SaturationDetector {
+    last: Sample,
+    /// For how long the thread has been saturated by reads without a break, in ms.
+    saturated_ms: i64,
+    hinted_at: Option<Millis>,
+}
+
+impl SaturationDetector {
+    /// Returns `None` if there is no room for another frontend. It also does if frontends poll, because polling
+    /// cannot be told from work by the CPU time.
+    fn new(frontends: usize, frontends_max: usize, spin_us: Option<u32>, first: Sample) -> Option<SaturationDetector> {
+        let polls = spin_us.is_some_and(|spin_us| spin_us > 0);
+        let detector = SaturationDetector { last: first, saturated_ms: 0, hinted_at: None };
+        (frontends < frontends_max && !polls).then_some(detector)
+    }
+
+    /// Takes the next sample, and returns whether to log the hint now.
+    fn on_sample(&mut self, sample: Sample) -> bool {
+        let last = std::mem::replace(&mut self.last, sample);
+        let elapsed_ms = sample.at.to_i64() - last.at.to_i64();
+        let is_busy = (sample.cpu_ms - last.cpu_ms) * 100 >= elapsed_ms * BUSY_PERCENT_MIN;
+        let (requests, writes) = (sample.requests - last.requests, sample.zxid.abs_diff(last.zxid));
+        let is_reads = requests > 0 && requests / REQUESTS_PER_WRITE_MIN >= writes;
+        let would_help = is_busy && is_reads && sample.connections > 1;
+        self.saturated_ms = if would_help { self.saturated_ms + elapsed_ms } else { 0 };
+        let is_due =
+            self.saturated_ms >= SUSTAINED_MS && self.hinted_at.is_none_or(|at| sample.at >= at.plus(HINT_PAUSE_MS));
+        if is_due {
+            self.hinted_at = Some(sample.at);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What happens in the five seconds between two samples.
+    #[derive(Clone, Copy)]
+    struct Load {
+        cpu_ms: i64,
+        requests: u64,
+        writes: u64,
+        connections: usize,
+    }
+
+    const READS: Load = Load { cpu_ms: 4_500, requests: 1_000_000, writes: 200_000, connections: 2 };
+
+    fn start() -> Sample {
+        Sample { at: Millis::new(0), cpu_ms: 0, requests: 0, zxid: 0, connections: 0 }
+    }
+
+    /// Returns the seconds at which the hint is logged.
+    fn hints(loads: &[Load]) -> Vec<i64> {
+        let (mut detector, mut sample) = (SaturationDetector::new(1, 2, None, start()).unwrap(), start());
+        let step = |load: &Load| {
+            sample = Sample {
+                at: sample.at.plus(5_000),
+                cpu_ms: sample.cpu_ms + load.cpu_ms,
+                requests: sample.requests + load.requests,
+                zxid: sample.zxid + load.writes,
+                connections: load.connections,
+            };
+            detector.on_sample(sample).then(|| sample.at.to_i64() / 1000)
+        };
+        loads.iter().filter_map(step).collect()
+    }
+
+    #[test]
+    fn sustained_reads_cause_one_hint_per_hour() {
+        assert_eq!(hints(&[READS; 1500]), [15, 3615, 7215]);
+    }
+
+    #[test]
+    fn bursts_do_not_add_up() {
+        let pause = Load { cpu_ms: 100, ..READS };
+        assert_eq!(hints(&[READS, READS, pause, READS, READS, pause, READS, READS, READS]), [45]);
+    }
+
+    #[test]
+    fn there_is_no_hint_if_more_cores_would_not_help() {
+        for (name, load) in [
+            ("not saturated", Load { cpu_ms: 4_499, ..READS }),
+            ("writes", Load { writes: 200_001, ..READS }),
+            ("writes through other members", Load { requests: 10, ..READS }),
+            ("no requests", Load { requests: 0, writes: 0, ..READS }),
+            ("one connection", Load { connections: 1, ..READS }),
+        ] {
+            assert_eq!(hints(&[load; 10]), [] as [i64; 0], "{name}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_watched_without_a_spare_cpu_or_while_polling() {
+        let watches = |frontends, max, spin_us| SaturationDetector::new(frontends, max, spin_us, start()).is_some();
+        assert!(watches(1, 2, None) && watches(4, 5, Some(0)));
+        assert!(!watches(1, 1, None) && !watches(5, 5, None) && !watches(1, 5, Some(50)));
+    }
+}
