@@ -16,8 +16,6 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::scrub::ScrubTarget;
-
 /// The unit of every write, in bytes. It is the page size, and at least the physical block size of any suitable disk.
 ///
 /// Disks with 512-byte logical blocks mostly emulate them. A write of less than a physical block would force a
@@ -322,3 +320,28 @@ pub(crate) fn join(dir: &Path, name: &str) -> PathBuf {
 // Names from earlier releases.
 #[doc(hidden)]
 pub use self::{FreeSpace as Free, OpenMode as Open};
+
+/// A file to verify, as [`Disk::scrub_target`](crate::Disk::scrub_target) returns it.
+#[derive(Debug)]
+pub struct ScrubTarget {
+    pub(crate) path: PathBuf,
+    pub(crate) contents: Contents,
+}
+
+#[derive(Debug)]
+pub(crate) enum Contents {
+    /// The file is opened when it is verified.
+    OnDisk,
+    InMemory(Vec<u8>),
+    Missing,
+}
+
+impl ScrubTarget {
+    pub(crate) fn on_disk(path: &Path) -> ScrubTarget {
+        ScrubTarget { path: path.to_owned(), contents: Contents::OnDisk }
+    }
+
+    pub(crate) fn in_memory(path: &Path, bytes: Option<Vec<u8>>) -> ScrubTarget {
+        ScrubTarget { path: path.to_owned(), contents: bytes.map_or(Contents::Missing, Contents::InMemory) }
+    }
+}

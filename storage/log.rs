@@ -33,14 +33,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::disk::{BLOCK, Disk, DiskFile, FreeSpace, Strategy, Wait, block_up, join};
-use crate::error::{AppendError, OpenError, SyncError, VisitError};
+use crate::error::{AppendError, OpenError, SyncError};
 use crate::record::{self, BATCH_HEADER_LEN, Position, SegmentId};
-use crate::recover::{self, LogReader, LogScan, Recovered};
 use crate::segment::{self, BATCHES_AT, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
-
+pub(crate) use chunk::Active;
 pub use read::{Located, LogCursor};
 use state::ChunkKind;
-pub(crate) use state::{Active, Prepared, SegmentInfo, State};
+pub(crate) use state::{Prepared, SegmentInfo, State};
 pub use truncate::Truncated;
 
 /// The options of a log.
@@ -89,7 +88,7 @@ impl LogOptions {
         self
     }
 
-    fn check(&self) -> Result<(), OpenError> {
+    pub(crate) fn check(&self) -> Result<(), OpenError> {
         let wrong = |reason| Err(OpenError::Options { reason });
         if !(SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&self.segment_len)
             || !self.segment_len.is_multiple_of(BLOCK as u64)
@@ -147,39 +146,9 @@ pub struct Log<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log in `options.dir`, or creates one, and passes every record above `from_seq` to `visit`, in order.
-    ///
-    /// The caller must hold the directory's lock. `progress` is called periodically with the bytes read and the total
-    /// bytes to read. The last batch is written again and synced before this returns, because it may have been in the
-    /// page cache only.
-    ///
-    /// # Errors
-    /// If the log cannot be read or created. Nothing was changed on disk, except that a torn tail and leftovers of an
-    /// earlier crash may have been removed.
-    pub async fn open(
-        disk: D,
-        options: LogOptions,
-        from_seq: u64,
-        visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
-        progress: impl FnMut(u64, u64),
-    ) -> Result<(Log<D>, Recovered), OpenError> {
-        Log::open_by(disk, options, from_seq, |reader| reader.read(visit, progress)).await
-    }
-
-    /// Like [`open`](Log::open), but the caller reads the log itself, for example on another thread. `read` must return
-    /// the result of [`LogReader::read`].
-    ///
-    /// # Errors
-    /// As `open`, and any error from `read`.
-    pub async fn open_by(
-        disk: D,
-        options: LogOptions,
-        from_seq: u64,
-        read: impl FnOnce(LogReader<D::Map>) -> Result<LogScan, OpenError>,
-    ) -> Result<(Log<D>, Recovered), OpenError> {
-        options.check()?;
-        let (state, recovered) = recover::open(&disk, &options, from_seq, read).await?;
-        let log = Log {
+    /// Creates a log in the state that [`open`](Log::open) has recovered.
+    pub(crate) fn new(disk: D, options: LogOptions, state: State<D::File>) -> Log<D> {
+        Log {
             disk,
             next_len: Cell::new(options.segment_len),
             wanted_len: Cell::new(0),
@@ -192,9 +161,7 @@ impl<D: Disk> Log<D> {
             purging: Cell::new(false),
             truncating: Cell::new(false),
             is_urgent: Cell::new(false),
-        };
-        log.check_free_space_async().await;
-        Ok((log, recovered))
+        }
     }
 
     /// Appends a record in memory. It is durable once a [`sync`](Log::sync) that started later has returned.

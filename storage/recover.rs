@@ -55,7 +55,7 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, DiskMap, UNREADABLE, block_down, join};
 use crate::error::{OpenError, VisitError};
-use crate::log::{LogOptions, SegmentInfo, State};
+use crate::log::{Log, LogOptions, SegmentInfo, State};
 use crate::record::{self, FLAG_CLOSES, Position, SegmentId};
 use crate::segment::{self, BATCHES_AT, Cursor, Header, HeaderStatus, Next};
 use finish::make_writable;
@@ -167,8 +167,47 @@ struct SegmentFile {
     header: HeaderStatus,
 }
 
+impl<D: Disk> Log<D> {
+    /// Opens the log in `options.dir`, or creates one, and passes every record above `from_seq` to `visit`, in order.
+    ///
+    /// The caller must hold the directory's lock. `progress` is called periodically with the bytes read and the total
+    /// bytes to read. The last batch is written again and synced before this returns, because it may have been in the
+    /// page cache only.
+    ///
+    /// # Errors
+    /// If the log cannot be read or created. Nothing was changed on disk, except that a torn tail and leftovers of an
+    /// earlier crash may have been removed.
+    pub async fn open(
+        disk: D,
+        options: LogOptions,
+        from_seq: u64,
+        visit: impl FnMut(u64, &[u8]) -> Result<(), VisitError>,
+        progress: impl FnMut(u64, u64),
+    ) -> Result<(Log<D>, Recovered), OpenError> {
+        Log::open_by(disk, options, from_seq, |reader| reader.read(visit, progress)).await
+    }
+
+    /// Like [`open`](Log::open), but the caller reads the log itself, for example on another thread. `read` must return
+    /// the result of [`LogReader::read`].
+    ///
+    /// # Errors
+    /// As `open`, and any error from `read`.
+    pub async fn open_by(
+        disk: D,
+        options: LogOptions,
+        from_seq: u64,
+        read: impl FnOnce(LogReader<D::Map>) -> Result<LogScan, OpenError>,
+    ) -> Result<(Log<D>, Recovered), OpenError> {
+        options.check()?;
+        let (state, recovered) = open(&disk, &options, from_seq, read).await?;
+        let log = Log::new(disk, options, state);
+        log.check_free_space_async().await;
+        Ok((log, recovered))
+    }
+}
+
 /// Finds the log, lets `read` read it, and prepares it for appending.
-pub(crate) async fn open<D: Disk>(
+async fn open<D: Disk>(
     disk: &D,
     options: &LogOptions,
     from_seq: u64,

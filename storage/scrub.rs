@@ -17,6 +17,7 @@ mod tests;
 
 use std::path::PathBuf;
 
+pub use crate::disk::ScrubTarget;
 use crate::disk::{BLOCK, Disk};
 use crate::log::Log;
 use crate::record::{BATCH_HEADER_LEN, Batch, FLAG_CLOSES, SegmentId};
@@ -25,7 +26,6 @@ use crate::snapshot::{self, ChunkScan, TAIL_LEN_MAX};
 pub use error::VerifyError;
 use error::damaged;
 use target::Reader;
-pub use target::ScrubTarget;
 
 /// The durable part of a segment, as the log has it in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,7 +14,6 @@ use jiff::Timestamp;
 
 use crate::damage::DamagedFile;
 use crate::manifest::{self, LogRecord, Manifest, ManifestError, SnapshotRecord, TimelineRecord};
-use crate::store;
 use crate::timeline::{buffered, logs, snapshots, verify_snapshot};
 
 /// How many times a reader starts over because files were pruned while it was reading.
@@ -56,7 +55,7 @@ impl Catalog {
         let resolved = path.canonicalize().ok().filter(|_| is_unnamed);
         let path = resolved.as_deref().unwrap_or(path);
         let name = file_name(path);
-        let Some(parent) = path.parent().filter(|_| store::is_timeline(path)) else { return Catalog::read_all(path) };
+        let Some(parent) = path.parent().filter(|_| is_timeline(path)) else { return Catalog::read_all(path) };
         let mut catalog = Catalog::read_all(if parent == Path::new("") { Path::new(".") } else { parent })?;
         catalog.timelines.retain(|listing| listing.name == name);
         Ok(catalog)
@@ -73,7 +72,7 @@ impl Catalog {
             }
             Err(error) => return Err(DamagedFile::new(&dir.join(manifest::FILE), error)),
         };
-        let on_disk = store::timelines(dir).map_err(|error| DamagedFile::io(dir, &error))?;
+        let on_disk = timelines(dir).map_err(|error| DamagedFile::io(dir, &error))?;
         let is_marked = || on_disk.iter().any(|known| known.dir.join(manifest::MARKER).exists());
         // The first run of a backup may have written the manifest and the marker since the manifest was read above.
         if manifest.is_none() && is_marked() && !dir.join(manifest::FILE).exists() {
@@ -232,6 +231,34 @@ fn merge<R>(
 
 pub fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The directory and start time of a timeline.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TimelineDir {
+    /// The timeline's directory, which is a ZooKeeper dataDir.
+    pub dir: PathBuf,
+    /// When the timeline began, in ms since 1970.
+    pub begun_ms: i64,
+}
+
+/// Lists the timelines in a directory, oldest first.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn timelines(dir: &Path) -> io::Result<Vec<TimelineDir>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let dir = entry?.path();
+        found.extend(manifest::begun_ms(&file_name(&dir)).map(|begun_ms| TimelineDir { dir, begun_ms }));
+    }
+    found.sort_unstable_by_key(|known| known.begun_ms);
+    Ok(found)
+}
+
+/// Returns whether `dir` is the directory of a timeline.
+pub fn is_timeline(dir: &Path) -> bool {
+    manifest::begun_ms(&file_name(dir)).is_some() && dir.join(VERSION_DIR).is_dir()
 }
 
 #[cfg(test)]

@@ -47,3 +47,7 @@ impl DamagedFile {
 pub(super) fn restore_command(timeline: &Path, zxid: Zxid) -> String {
     format!("`ringkeeper restore --at {zxid} {} zoo.cfg`", quoted(timeline))
 }
+
+pub(super) fn invalid(broken: DamagedFile) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, broken)
+}

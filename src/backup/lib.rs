@@ -41,4 +41,5 @@ pub mod source;
 pub mod state;
 pub mod store;
 pub mod timeline;
+mod torn_write;
 pub mod verify;

@@ -3,16 +3,17 @@
 //! Invariant: nothing is removed unless the files that replace it have just been checked. These are the files of the
 //! newest state, and the snapshot that becomes the first of its timeline.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::catalog::{TimelineFiles, file_name};
+use crate::catalog::{Catalog, TimelineFiles, file_name};
+use crate::damage::invalid;
 use crate::repair::check_last_state;
-use crate::store::{BackupStore, invalid};
+use crate::timeline::clear_receiving;
 
 /// Prunes the backup, and returns the paths of the removed files and timelines.
-pub fn prune(store: &BackupStore, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
-    let catalog = store.catalog()?;
+pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
+    let catalog = Catalog::read_all(root).map_err(invalid)?;
     catalog.check_manifest().map_err(invalid)?;
     // The history of a timeline is unknown until it is recorded.
     let is_classified = |newest: &&TimelineFiles| newest.record.is_some() || catalog.timelines.len() == 1;
@@ -39,7 +40,7 @@ pub fn prune(store: &BackupStore, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
         }
     }
     // An interrupted prune leaves unlisted files, which the next run records and prunes again.
-    let written = if manifest == catalog.manifest() { Ok(()) } else { manifest.write(store.dir()) };
+    let written = if manifest == catalog.manifest() { Ok(()) } else { manifest.write(root) };
     // On a full disk, the files must be deleted first. If that is interrupted, they are reported as missing until the
     // next prune.
     let is_deferred = written.as_ref().is_err_and(is_full);
@@ -48,12 +49,12 @@ pub fn prune(store: &BackupStore, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     }
     for listing in timelines.iter().filter(|listing| listing.dir.exists()) {
         // Rename first, so that a partly deleted timeline never has a valid name.
-        fs::rename(&listing.dir, store.clear_receiving()?)?;
-        store.clear_receiving()?;
+        fs::rename(&listing.dir, clear_receiving(root)?)?;
+        clear_receiving(root)?;
     }
     files.iter().filter(|path| path.exists()).try_for_each(fs::remove_file)?;
     if is_deferred {
-        manifest.write(store.dir())?;
+        manifest.write(root)?;
     }
     Ok(timelines.iter().map(|listing| listing.dir.clone()).chain(files).collect())
 }

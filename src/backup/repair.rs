@@ -13,11 +13,10 @@ use std::path::{Path, PathBuf};
 
 use codec::java_dir::VERSION_DIR;
 
-use crate::catalog::{TimelineFiles, file_name};
-use crate::damage::DamagedFile;
+use crate::catalog::{Catalog, TimelineFiles, file_name};
+use crate::damage::{DamagedFile, invalid};
 use crate::log_reader::{LogReader, end_of, missing};
 use crate::manifest::{self, DAMAGED, LogRecord, TimelineRecord};
-use crate::store::{BackupStore, invalid};
 use crate::timeline::{RECEIVING, Timeline, buffered, entries};
 use crate::{history, private};
 
@@ -34,12 +33,12 @@ pub struct BackupEnd {
 }
 
 /// Opens a backup for writing. Any damage is added to `found`, even if a later step fails.
-pub fn open(store: &BackupStore, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
-    let mut catalog = store.catalog()?;
+pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
+    let mut catalog = Catalog::read_all(root).map_err(invalid)?;
     if let Err(broken) = catalog.check_manifest() {
         // Copy instead of moving: without any manifest, a crash here could make the backup look as if it never had one.
         if broken.path.exists() {
-            let copied = fs::copy(&broken.path, path_in_damaged_dir(store.dir(), &broken.path)?);
+            let copied = fs::copy(&broken.path, path_in_damaged_dir(root, &broken.path)?);
             copied.map_err(|error| io::Error::other(format!("cannot set {} aside: {error}", broken.path.display())))?;
         }
         found.push(broken.with_note("A new manifest was written from the files that exist"));
@@ -48,7 +47,7 @@ pub fn open(store: &BackupStore, found: &mut Vec<DamagedFile>) -> io::Result<Bac
     let mut tip = BackupEnd::default();
     if let Some(newest) = catalog.timelines.last_mut() {
         let snapshots = newest.snapshots.len();
-        if repair(store.dir(), newest, found)? {
+        if repair(root, newest, found)? {
             tip.needs_snapshot = newest.snapshots.len() < snapshots;
             tip.timeline = Some(Timeline::open(&newest.dir)?);
             *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
@@ -68,7 +67,7 @@ pub fn open(store: &BackupStore, found: &mut Vec<DamagedFile>) -> io::Result<Bac
     if let Some(newest) = manifest.0.values_mut().next_back() {
         newest.is_unconfirmed |= catalog.manifest_problem.is_some();
     }
-    manifest.write(store.dir())?;
+    manifest.write(root)?;
     catalog.timelines.iter().try_for_each(mark_recorded)?;
     Ok(tip)
 }

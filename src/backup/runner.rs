@@ -169,7 +169,7 @@ impl BackupRunner {
             Some(tip) => tip,
             None => {
                 self.is_matched = false;
-                repair::open(&self.store, &mut self.damage)?
+                repair::open(self.store.dir(), &mut self.damage)?
             }
         };
         let round = self.fetch(&mut tip).await;

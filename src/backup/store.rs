@@ -13,39 +13,12 @@ use jiff::{Timestamp, ToSpan as _};
 use storage::{DirLock, LockError};
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
-use crate::damage::DamagedFile;
+pub use crate::catalog::{TimelineDir, is_timeline, timelines};
+use crate::damage::{DamagedFile, invalid};
 use crate::log_reader::end_of;
 use crate::manifest::{self, Manifest, TIMELINE_NAME, TimelineRecord};
-use crate::timeline::{RECEIVING, Timeline};
+use crate::timeline::{Timeline, clear_receiving};
 use crate::{history, private, prune, repair};
-
-/// The directory and start time of a timeline.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TimelineDir {
-    /// The timeline's directory, which is a ZooKeeper dataDir.
-    pub dir: PathBuf,
-    /// When the timeline began, in ms since 1970.
-    pub begun_ms: i64,
-}
-
-/// Lists the timelines in a directory, oldest first.
-///
-/// # Errors
-/// The directory cannot be read.
-pub fn timelines(dir: &Path) -> io::Result<Vec<TimelineDir>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(dir)? {
-        let dir = entry?.path();
-        found.extend(manifest::begun_ms(&file_name(&dir)).map(|begun_ms| TimelineDir { dir, begun_ms }));
-    }
-    found.sort_unstable_by_key(|known| known.begun_ms);
-    Ok(found)
-}
-
-/// Returns whether `dir` is the directory of a timeline.
-pub fn is_timeline(dir: &Path) -> bool {
-    manifest::begun_ms(&file_name(dir)).is_some() && dir.join(VERSION_DIR).is_dir()
-}
 
 /// A backup directory that is locked for writing.
 pub struct BackupStore {
@@ -71,11 +44,7 @@ impl BackupStore {
     /// # Errors
     /// The leftover files cannot be removed.
     pub fn clear_receiving(&self) -> io::Result<PathBuf> {
-        let dir = self.dir.join(RECEIVING);
-        match fs::remove_dir_all(&dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(dir),
-        }
+        clear_receiving(&self.dir)
     }
 
     /// Renames a received timeline to its final name, and returns the new path.
@@ -111,7 +80,7 @@ impl BackupStore {
     /// # Errors
     /// The files of the newest state are damaged, in which case nothing is removed, or a file cannot be removed.
     pub fn prune(&self, horizon: SystemTime) -> io::Result<Vec<PathBuf>> {
-        prune::prune(self, Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond))
+        prune::prune(&self.dir, Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond))
     }
 
     /// Moves a timeline, or one of its files, to `damaged/` and removes it from the manifest. Older files that are
@@ -188,10 +157,6 @@ impl BackupStore {
         manifest.write(&self.dir)?;
         repair::mark_recorded(&listing)
     }
-}
-
-pub(super) fn invalid(broken: DamagedFile) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, broken)
 }
 
 #[cfg(test)]

@@ -15,9 +15,9 @@ use codec::java_file::{FileError, HEADER_LEN, LogFile, read_snapshot};
 use codec::txn;
 use ids::Zxid;
 
-use crate::log_reader::is_torn_write;
 use crate::manifest::LogRecord;
 use crate::private::{self, sync_dir};
+use crate::torn_write::is_torn_write;
 
 /// The temporary name of a file or timeline until it is complete.
 pub(super) const RECEIVING: &str = "receiving";
@@ -332,6 +332,15 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     }
     fs::rename(path, name)?;
     sync_dir(dir)
+}
+
+/// Removes an incomplete timeline from the backup in `root`, and returns its path.
+pub(crate) fn clear_receiving(root: &Path) -> io::Result<PathBuf> {
+    let dir = root.join(RECEIVING);
+    match fs::remove_dir_all(&dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(dir),
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ use alloc::vec::Vec;
 use ids::{Epoch, Zxid};
 
 use crate::acl::{Acl, AclList};
-use crate::tree::Tree;
 
 /// The key of the gaps in a snapshot's ACL table. The keys of real lists count up from -1.
 pub(crate) const ACL_KEY: i64 = i64::MIN;
@@ -39,25 +38,6 @@ struct Gap {
     next: Zxid,
 }
 
-impl Tree {
-    /// Returns whether a client that has seen the zxid `seen` has seen a state that is not part of this tree's history.
-    ///
-    /// The tree must have all transactions of the epochs before `current`.
-    pub fn has_lost(&self, seen: Zxid, current: Epoch) -> bool {
-        let before_first_write = Gap { last: self.last_zxid, next: Zxid::new(current, 0) };
-        self.gaps.0.iter().chain([&before_first_write]).any(|gap| gap.contains(seen))
-    }
-
-    /// Records the gap before the first transaction of an epoch, which is about to be applied.
-    pub(crate) fn record_gap(&mut self, next: Zxid) {
-        if self.sessions.is_empty() {
-            self.gaps = Gaps::default();
-        } else {
-            self.gaps.push(Gap { last: self.last_zxid, next });
-        }
-    }
-}
-
 impl Gaps {
     /// Reads the gaps from a snapshot's list. Malformed entries are ignored.
     pub(crate) fn from_acl(list: &AclList) -> Gaps {
@@ -77,6 +57,16 @@ impl Gaps {
             self.0.pop_front();
         }
         self.0.push_back(gap);
+    }
+
+    /// Returns whether `seen` is in a gap, or between the `last` transaction and the start of the `current` epoch.
+    pub(crate) fn contain(&self, seen: Zxid, last: Zxid, current: Epoch) -> bool {
+        self.0.iter().chain([&Gap { last, next: Zxid::new(current, 0) }]).any(|gap| gap.contains(seen))
+    }
+
+    /// Records that the transaction `next` follows `last`.
+    pub(crate) fn record(&mut self, last: Zxid, next: Zxid) {
+        self.push(Gap { last, next });
     }
 }
 
@@ -103,6 +93,7 @@ mod tests {
     use crate::effects::Effects;
     use crate::loader::TreeLoader;
     use crate::snapshot::SnapshotItem;
+    use crate::tree::Tree;
     use crate::tree::TreeOptions;
     use crate::txn::{Txn, TxnOp};
 

@@ -58,6 +58,7 @@ extern crate std;
 pub mod acl;
 mod aliases;
 pub mod code;
+mod options;
 pub mod owner;
 pub mod path;
 mod path_cursor;
@@ -69,9 +70,7 @@ pub mod txn;
 pub mod java;
 mod overlay;
 pub mod prep;
-mod prep_create;
 pub mod prep_eager;
-mod prep_node;
 pub mod scheme;
 pub mod session;
 

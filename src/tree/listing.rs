@@ -8,66 +8,18 @@
 //!
 //! A listing uses one bit per visited child, plus the saved names.
 
-use alloc::boxed::Box;
+pub(crate) mod open;
+
 use alloc::vec::Vec;
 
 use crate::idset::IdSet;
 use crate::tree::Tree;
-use crate::znode::{NONE, NodeId, Slab};
+use crate::znode::NONE;
+use open::Listing;
 
 /// Identifies a listing in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListingId(u64);
-
-#[derive(Clone, Debug)]
-struct Listing {
-    id: ListingId,
-    parent: NodeId,
-    /// The next child to visit.
-    cursor: NodeId,
-    visited: IdSet,
-    /// Names of children that were deleted before they were visited.
-    gone: Vec<Box<str>>,
-}
-
-/// All listings in progress. There are rarely more than a few.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct Listings {
-    active: Vec<Listing>,
-    last_id: u64,
-}
-
-impl Listings {
-    /// Called when a child is added to `parent`. Its id may have belonged to an earlier child.
-    pub(crate) fn attached(&mut self, parent: NodeId, id: NodeId) {
-        for listing in self.active.iter_mut().filter(|listing| listing.parent == parent) {
-            listing.visited.insert(id);
-        }
-    }
-
-    /// Called before a node is removed, while its parent and sibling links are intact.
-    pub(crate) fn detaching(&mut self, slab: &Slab, id: NodeId) {
-        if self.active.is_empty() {
-            return;
-        }
-        let node = &slab[id];
-        for listing in &mut self.active {
-            if listing.parent == id {
-                assert_eq!(listing.cursor, NONE, "a node is removed after its children");
-                listing.parent = NONE; // The id may be reused for another node.
-            }
-            if listing.parent != node.parent {
-                continue;
-            }
-            if !listing.visited.contains(id) {
-                listing.gone.push(node.name().into());
-            }
-            if listing.cursor == id {
-                listing.cursor = node.next;
-            }
-        }
-    }
-}
 
 impl Tree {
     /// Starts listing the current children of `path`. Returns the listing's id and the number of children.

@@ -7,8 +7,8 @@
 //! Invariant: the tree attaches every node with a `NodeHashes`, computing it on the spot if necessary, so there is one
 //! code path.
 
+use crate::options::TreeOptions;
 use crate::stat::StatPersisted;
-use crate::tree::{Tree, TreeOptions};
 use crate::txn::{Txn, TxnOp};
 use crate::znode::NodeId;
 use crate::{digest, hash};
@@ -64,18 +64,6 @@ impl NodeHasher {
             }
             _ => None,
         }
-    }
-}
-
-impl Tree {
-    /// Returns a hasher for this tree.
-    pub fn hasher(&self) -> NodeHasher {
-        NodeHasher { seed: self.seed, options: self.options }
-    }
-
-    /// Returns the node that prep found for a transaction, unless this tree has another node under its id.
-    pub(crate) fn changed_node(&self, hashes: Option<NodeHashes>) -> Option<ChangedNode> {
-        hashes?.changed.filter(|changed| self.slab.get(changed.id).is_some_and(|node| node.hash == changed.hash))
     }
 }
 

@@ -150,6 +150,11 @@ impl Tree {
         let shown = if schemes.allow(acl, perms::ADMIN, who) { Cow::Borrowed(&**acl) } else { Cow::Owned(masked(acl)) };
         Ok((shown, node.stat()))
     }
+
+    /// Returns the node at `node_path`.
+    pub fn get(&self, node_path: &str) -> Option<NodeRef<'_>> {
+        self.find(node_path).map(|id| NodeRef { tree: self, id })
+    }
 }
 
 /// Masks digest hashes: `bob:hash` becomes `bob:x`.

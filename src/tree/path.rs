@@ -8,6 +8,7 @@
 
 /// The root path.
 pub const ROOT: &str = "/";
+pub(crate) const QUOTA_ROOT: &str = "/zookeeper/quota";
 
 /// The path is invalid. Clients receive BADARGUMENTS without further detail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

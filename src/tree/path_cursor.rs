@@ -8,8 +8,7 @@
 use alloc::string::String;
 
 use crate::path;
-use crate::tree::write_path;
-use crate::znode::{NONE, NodeId, ROOT, Slab};
+use crate::znode::{NONE, NodeId, ROOT, Slab, write_path};
 
 /// The minimum path length for which lookups use the cursor. Shorter paths have few levels to walk.
 pub(crate) const DEEP_PATH_LEN: usize = 256;

@@ -9,6 +9,9 @@
 //! The caller supplies the session's state. It also decides whether a reconfiguration is allowed, and computes the new
 //! configuration.
 
+pub(crate) mod create;
+pub(crate) mod node;
+
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,8 +26,8 @@ use crate::java::crashes_java;
 use crate::node_hashes::NodeHashes;
 use crate::overlay::{NodeState, Overlay};
 use crate::path;
-use crate::prep_create::effective_kind_in_multi;
-use crate::prep_node::PreparedNode;
+use crate::prep::create::effective_kind_in_multi;
+use crate::prep::node::PreparedNode;
 use crate::request::{CreateKind, Request};
 use crate::scheme::Schemes;
 use crate::session::SessionState;

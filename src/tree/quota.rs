@@ -9,6 +9,8 @@
 //!
 //! ZooKeeper crashes on unparsable text. Here, unparsable limits mean no limits, and unparsable usage means zero.
 
+pub(crate) mod paths;
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -16,15 +18,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write;
 
-use hashbrown::HashTable;
-
 use crate::code::Code;
-use crate::hash::{self, PrefixHashes};
 use crate::tree::Tree;
 use crate::znode::NONE;
 
 /// The root of the quota nodes.
-pub const ROOT: &str = "/zookeeper/quota";
+pub const ROOT: &str = crate::path::QUOTA_ROOT;
 /// Name of the node with the limits.
 pub const LIMITS: &str = "zookeeper_limits";
 /// Name of the node with the usage.
@@ -115,44 +114,6 @@ pub fn fuzz_quota_text(input: &[u8]) {
             |text: &QuotaText<'_>| [text.count(), text.bytes(), text.count_hard_limit(), text.byte_hard_limit()];
         // As in ZooKeeper, an odd key can make the output unparsable. If it parses, the values must match.
         assert!(again.is_none_or(|again| numbers(&again) == numbers(&text)), "{written}");
-    }
-}
-
-/// The paths that have a quota.
-#[derive(Clone, Default, Debug)]
-pub(crate) struct QuotaPaths {
-    covered: HashTable<Box<str>>,
-}
-
-impl QuotaPaths {
-    fn hash(path: &str) -> u64 {
-        hash::bytes(0, path.as_bytes())
-    }
-
-    fn insert(&mut self, path: &str) {
-        let entry = self.covered.entry(Self::hash(path), |it| **it == *path, |covered| Self::hash(covered));
-        entry.or_insert_with(|| path.into());
-    }
-
-    fn remove(&mut self, path: &str) {
-        if let Ok(covered) = self.covered.find_entry(Self::hash(path), |covered| **covered == *path) {
-            covered.remove();
-        }
-    }
-
-    /// Returns the deepest covered path among `path` and its ancestors.
-    pub(crate) fn deepest<'p>(&self, path: &'p str) -> Option<&'p str> {
-        if self.covered.is_empty() {
-            return None;
-        }
-        let (mut at, hashes) = (path, PrefixHashes::new(0, path.as_bytes()));
-        while !at.is_empty() {
-            if self.covered.find(hashes.hash(at.len()), |covered| **covered == *at).is_some() {
-                return Some(at);
-            }
-            at = &at[..at.rfind('/')?];
-        }
-        None
     }
 }
 
@@ -288,6 +249,7 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
+    use super::paths::QuotaPaths;
     use super::*;
 
     #[test]

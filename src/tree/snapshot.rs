@@ -13,23 +13,22 @@
 //!
 //! The queue holds each node at most once, and shares large data instead of copying it.
 
+pub(crate) mod run;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
 use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
-use crate::digest;
-use crate::gaps;
 use crate::idset::IdSet;
 use crate::path_cursor::PathCursor;
 use crate::stat::StatPersisted;
-use crate::tree::{Tree, write_path};
-use crate::znode::{Data, NodeId, ROOT, Slab};
+use crate::tree::Tree;
+use crate::znode::{Data, ROOT};
+use crate::{digest, gaps};
+use run::{NodeImage, OwnedData, SnapshotRun};
 
 /// A step ends once it has emitted this many bytes, because the caller copies them on the thread that handles requests
 /// and heartbeats.
@@ -111,96 +110,6 @@ pub struct SnapshotHead {
     pub sessions: usize,
     /// The number of nodes.
     pub nodes: usize,
-}
-
-/// The state of a snapshot in progress.
-#[derive(Clone, Debug)]
-pub(crate) struct SnapshotRun {
-    sessions: Vec<(i64, i32)>,
-    gaps: Option<AclList>,
-    acl_next: u32,
-    acl_bound: u32,
-    cursor: NodeId,
-    bound: NodeId,
-    /// Nodes that are emitted, queued or excluded.
-    settled: IdSet,
-    queue: VecDeque<NodeImage>,
-    /// The tree's digest at the start, minus that of the nodes emitted so far.
-    digest_left: u64,
-}
-
-/// A node as it was when the snapshot began.
-#[derive(Clone, Debug)]
-struct NodeImage {
-    /// The path of the deepest node queued together with this one. Its first `path_len` bytes are this node's path.
-    lowest_path: Arc<str>,
-    path_len: usize,
-    data: Option<OwnedData>,
-    acl: u32,
-    stat: StatPersisted,
-}
-
-#[derive(Clone, Debug)]
-enum OwnedData {
-    Small(Box<[u8]>),
-    Large(Bytes),
-}
-
-impl SnapshotRun {
-    /// Excludes a node that was created after the snapshot began.
-    pub(crate) fn exclude(&mut self, id: NodeId) {
-        if id < self.bound {
-            self.settled.insert(id);
-        }
-    }
-
-    /// Queues a node's current state, preceded by its ancestors that have not been emitted.
-    pub(crate) fn preserve(&mut self, slab: &Slab, id: NodeId) {
-        if id >= self.bound || self.settled.contains(id) {
-            return;
-        }
-        let mut path = String::new();
-        write_path(slab, id, &mut path);
-        let lowest_path: Arc<str> = path.into();
-        let line = self.unsettled_ancestors(slab, id);
-        // How much longer a node's path is than its parent's. The root's path already ends with a slash.
-        let step = |&id: &NodeId| slab[id].name_bytes().len() + usize::from(slab[id].parent != ROOT);
-        let mut path_len = lowest_path.len() - line[1..].iter().map(step).sum::<usize>();
-        for (at, &id) in line.iter().enumerate() {
-            self.settled.insert(id);
-            let node = &slab[id];
-            path_len += if at == 0 { 0 } else { step(&id) };
-            let data = node.data().map(|data| match data {
-                Data::Slice(bytes) => OwnedData::Small(bytes.into()),
-                Data::Shared(bytes) => OwnedData::Large(bytes.clone()),
-            });
-            let lowest_path = Arc::clone(&lowest_path);
-            self.queue.push_back(NodeImage { lowest_path, path_len, data, acl: node.acl, stat: node.stat() });
-        }
-    }
-
-    /// Returns `id` and its unemitted ancestors, topmost first.
-    fn unsettled_ancestors(&self, slab: &Slab, id: NodeId) -> Vec<NodeId> {
-        let mut line = Vec::new();
-        let mut at = id;
-        while !self.settled.contains(at) {
-            line.push(at);
-            if at == ROOT {
-                break;
-            }
-            at = slab[at].parent;
-        }
-        line.reverse();
-        line
-    }
-
-    fn is_done(&self) -> bool {
-        self.sessions.is_empty()
-            && self.gaps.is_none()
-            && self.acl_next == self.acl_bound
-            && self.cursor == self.bound
-            && self.queue.is_empty()
-    }
 }
 
 impl Tree {
@@ -320,6 +229,8 @@ fn emit_image(image: &NodeImage, out: &mut impl FnMut(SnapshotItem<'_>)) {
 #[cfg(test)]
 mod tests {
     use std::format;
+
+    use alloc::string::String;
 
     use super::*;
     use crate::fixture::{Server, create, delete, set};

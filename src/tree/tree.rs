@@ -8,10 +8,9 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
-use ids::{SessionId, Zxid};
+use ids::{Epoch, SessionId, Zxid};
 
 use crate::acl::{AclList, perms};
 use crate::acl_table::{self, AclTable};
@@ -20,31 +19,16 @@ use crate::gaps::Gaps;
 use crate::hash::{self, NumberMap, NumberSet};
 use crate::idset::IdSet;
 use crate::index::Index;
-use crate::listing::Listings;
-use crate::node_hashes::NodeHashes;
-use crate::node_ref::NodeRef;
-use crate::owner::{Owner, OwnerRules};
+use crate::listing::open::Listings;
+use crate::node_hashes::{ChangedNode, NodeHasher, NodeHashes};
+pub use crate::options::TreeOptions;
+use crate::owner::Owner;
 use crate::path_cursor::{DEEP_PATH_LEN, PathCursor};
-use crate::quota::QuotaPaths;
-use crate::snapshot::SnapshotRun;
+use crate::quota::paths::QuotaPaths;
+use crate::snapshot::run::SnapshotRun;
 use crate::stat::StatPersisted;
-use crate::znode::{NONE, Node, NodeId, ROOT, Slab};
-use crate::{digest, path, quota};
-
-/// Options that must be the same on all members of an ensemble.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TreeOptions {
-    /// Which extended owner types are enabled.
-    pub owners: OwnerRules,
-    /// `digest.enabled`: maintain the tree digest and compare it with each transaction's.
-    pub digest: bool,
-}
-
-impl Default for TreeOptions {
-    fn default() -> TreeOptions {
-        TreeOptions { owners: OwnerRules::default(), digest: true }
-    }
-}
+use crate::znode::{NONE, Node, NodeId, ROOT, Slab, write_path};
+use crate::{digest, path};
 
 /// The replicated state, which results from applying all transactions in order.
 ///
@@ -89,7 +73,7 @@ pub(crate) struct NewNode<'a> {
 }
 
 /// The built-in nodes, which cannot be deleted.
-pub(crate) const SPECIAL_PATHS: [&str; 4] = [path::ROOT, "/zookeeper", quota::ROOT, CONFIG];
+pub(crate) const SPECIAL_PATHS: [&str; 4] = [path::ROOT, "/zookeeper", path::QUOTA_ROOT, CONFIG];
 /// The path of the node that holds the ensemble's configuration.
 pub const CONFIG: &str = "/zookeeper/config";
 
@@ -125,7 +109,7 @@ impl Tree {
         };
         tree.add_root();
         let zero = StatPersisted::default();
-        for built_in in ["/zookeeper", quota::ROOT] {
+        for built_in in ["/zookeeper", path::QUOTA_ROOT] {
             tree.add_built_in(built_in, acl_table::OPEN, zero);
         }
         let read_only = tree.acls.intern(&AclList::anyone(perms::READ));
@@ -169,11 +153,6 @@ impl Tree {
         }
         let here = self.deep_cursor.find(&self.slab, node_path);
         here.or_else(|| self.index.find(&self.slab, short_hash(path_hash), node_path, Some(&self.deep_cursor)))
-    }
-
-    /// Returns the node at `node_path`.
-    pub fn get(&self, node_path: &str) -> Option<NodeRef<'_>> {
-        self.find(node_path).map(|id| NodeRef { tree: self, id })
     }
 
     /// Returns the zxid of the last applied transaction, including failed writes.
@@ -420,28 +399,31 @@ impl Tree {
             Owner::Ttl(_) => _ = self.ttls.remove(id),
         }
     }
-}
 
-/// Appends the path of `id`, which may be the root's.
-pub(crate) fn write_path(slab: &Slab, id: NodeId, out: &mut String) {
-    if id == ROOT {
-        out.push('/');
-        return;
+    /// Returns a hasher for this tree.
+    pub fn hasher(&self) -> NodeHasher {
+        NodeHasher { seed: self.seed, options: self.options }
     }
-    write_components(slab, id, out);
-}
 
-fn write_components(slab: &Slab, id: NodeId, out: &mut String) {
-    // Iterate instead of recursing: a 1 MiB path can have half a million components.
-    let mut ids: Vec<NodeId> = Vec::new();
-    let mut at = id;
-    while at != ROOT {
-        ids.push(at);
-        at = slab[at].parent;
+    /// Returns the node that prep found for a transaction, unless this tree has another node under its id.
+    pub(crate) fn changed_node(&self, hashes: Option<NodeHashes>) -> Option<ChangedNode> {
+        hashes?.changed.filter(|changed| self.slab.get(changed.id).is_some_and(|node| node.hash == changed.hash))
     }
-    for &id in ids.iter().rev() {
-        out.push('/');
-        out.push_str(slab[id].name());
+
+    /// Returns whether a client that has seen the zxid `seen` has seen a state that is not part of this tree's history.
+    ///
+    /// The tree must have all transactions of the epochs before `current`.
+    pub fn has_lost(&self, seen: Zxid, current: Epoch) -> bool {
+        self.gaps.contain(seen, self.last_zxid, current)
+    }
+
+    /// Records the gap before the first transaction of an epoch, which is about to be applied.
+    pub(crate) fn record_gap(&mut self, next: Zxid) {
+        if self.sessions.is_empty() {
+            self.gaps = Gaps::default();
+        } else {
+            self.gaps.record(self.last_zxid, next);
+        }
     }
 }
 

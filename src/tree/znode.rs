@@ -8,6 +8,7 @@
 //! Invariant: growing the slab copies no nodes. Ids are reused in LIFO order, and free slots are marked.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -371,6 +372,29 @@ impl core::ops::IndexMut<NodeId> for Slab {
         let node = self.slot_mut(id);
         debug_assert!(!node.is_free(), "node {id} is free");
         node
+    }
+}
+
+/// Appends the path of `id`, which may be the root's.
+pub(crate) fn write_path(slab: &Slab, id: NodeId, out: &mut String) {
+    if id == ROOT {
+        out.push('/');
+        return;
+    }
+    write_components(slab, id, out);
+}
+
+fn write_components(slab: &Slab, id: NodeId, out: &mut String) {
+    // Iterate instead of recursing: a 1 MiB path can have half a million components.
+    let mut ids: Vec<NodeId> = Vec::new();
+    let mut at = id;
+    while at != ROOT {
+        ids.push(at);
+        at = slab[at].parent;
+    }
+    for &id in ids.iter().rev() {
+        out.push('/');
+        out.push_str(slab[id].name());
     }
 }
 

@@ -5,10 +5,9 @@
 
 use std::rc::Rc;
 
-use super::state::Active;
 use crate::disk::{BLOCK, DiskFile, block_down, block_up};
 use crate::record::{self, BATCH_HEADER_LEN, Batch, Position, SegmentId};
-use crate::segment::{BATCHES_AT, Header};
+use crate::segment::{BATCHES_AT, Cursor, Header};
 
 /// The initial size of a chunk's buffer, in bytes. It doubles as needed.
 const BUFFER_LEN: usize = 32 * 1024;
@@ -120,4 +119,17 @@ impl<F: DiskFile> Chunk<F> {
     pub fn tail(&self) -> &[u8] {
         &self.buffer.as_ref()[block_down(self.used as u64) as usize..self.used]
     }
+}
+
+/// The segment that is appended to.
+pub(crate) struct Active<F: DiskFile> {
+    pub file: Rc<F>,
+    pub home: SegmentId,
+    pub segment_len: u64,
+    /// The position after the last appended record, durable or not.
+    pub cursor: Cursor,
+    /// Whether the segment is closed to further batches.
+    pub closed: bool,
+    /// The bytes from the start of the block that holds `cursor.offset` up to it, if no chunk is open.
+    pub tail: Vec<u8>,
 }

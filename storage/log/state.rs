@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
-use super::chunk::Chunk;
+use super::chunk::{Active, Chunk};
 use crate::disk::{DiskFile, block_up};
 use crate::error::SyncError;
 use crate::record::{BATCH_HEADER_LEN, FLAG_CLOSES, Position, SegmentId};
@@ -55,19 +55,6 @@ pub(crate) struct SegmentInfo {
     /// Whether the previous table entry is this segment's predecessor. If not, that entry is left over from an
     /// interrupted purge.
     pub linked: bool,
-}
-
-/// The segment that is appended to.
-pub(crate) struct Active<F: DiskFile> {
-    pub file: Rc<F>,
-    pub home: SegmentId,
-    pub segment_len: u64,
-    /// The position after the last appended record, durable or not.
-    pub cursor: Cursor,
-    /// Whether the segment is closed to further batches.
-    pub closed: bool,
-    /// The bytes from the start of the block that holds `cursor.offset` up to it, if no chunk is open.
-    pub tail: Vec<u8>,
 }
 
 /// A segment that is ready to be appended to.

@@ -8,6 +8,7 @@ use std::task::{Context, Wake, Waker};
 use futures_lite::future::{block_on, poll_once};
 
 use super::*;
+use crate::Recovered;
 use crate::mem::{Call, MemDisk};
 
 pub(crate) const SEGMENT_LEN: u64 = 64 * 1024;

@@ -1,27 +1,13 @@
 //! A file to verify. It can be passed to another thread, also if its disk is in memory.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::io::Errno;
 
 use super::direct::{DirectReader, TOO_SHORT};
 use super::error::{VerifyError, damaged, failed};
-
-/// A file to verify, as [`Disk::scrub_target`](crate::Disk::scrub_target) returns it.
-#[derive(Debug)]
-pub struct ScrubTarget {
-    pub(super) path: PathBuf,
-    contents: Contents,
-}
-
-#[derive(Debug)]
-enum Contents {
-    /// The file is opened when it is verified.
-    OnDisk,
-    InMemory(Vec<u8>),
-    Missing,
-}
+use crate::disk::{Contents, ScrubTarget};
 
 /// A file that is being verified.
 pub(super) enum Reader<'a> {
@@ -30,14 +16,6 @@ pub(super) enum Reader<'a> {
 }
 
 impl ScrubTarget {
-    pub(crate) fn on_disk(path: &Path) -> ScrubTarget {
-        ScrubTarget { path: path.to_owned(), contents: Contents::OnDisk }
-    }
-
-    pub(crate) fn in_memory(path: &Path, bytes: Option<Vec<u8>>) -> ScrubTarget {
-        ScrubTarget { path: path.to_owned(), contents: bytes.map_or(Contents::Missing, Contents::InMemory) }
-    }
-
     /// Opens the file, of which nothing after `end` will be requested.
     pub(super) fn open<'a>(
         &'a self,

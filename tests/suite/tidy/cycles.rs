@@ -10,9 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::crates::product_folders;
 use super::{code, none, rust, without_tests};
 
-/// Crates that are not checked. Each spreads the methods of one central type over files that refer to each other.
-const EXEMPT: [&str; 3] = ["src/tree", "storage", "src/backup"];
-
 /// A module's path from the crate's root.
 type Module = Vec<String>;
 
@@ -100,10 +97,7 @@ fn file_dependencies(folder: &str, sources: &BTreeMap<String, String>) -> BTreeM
 #[test]
 fn no_files_form_a_dependency_cycle() {
     let sources = rust();
-    let mut arrows: BTreeMap<_, _> = product_folders()
-        .filter(|folder| !EXEMPT.contains(folder))
-        .flat_map(|folder| file_dependencies(folder, &sources))
-        .collect();
+    let mut arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| file_dependencies(folder, &sources)).collect();
     assert!(arrows.values().map(BTreeSet::len).sum::<usize>() > 500, "imports are parsed incorrectly");
     loop {
         let left: BTreeSet<String> = arrows.keys().cloned().collect();
