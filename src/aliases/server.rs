@@ -1,22 +1,26 @@
 //! Re-exports items under the paths that they had in `ringkeeper::server` in earlier releases.
 
+pub use ::process::reload;
+pub use ::runtime::mutex;
+pub use ::runtime::notify;
+pub use ::security::certificates;
+pub use ::security::revocations;
 pub use ::server::executor::turn;
-pub use ::server::process::reload;
-pub use ::server::security::certificates;
-pub use ::server::security::revocations;
-pub use ::server::task::mutex;
-pub use ::server::task::notify;
 pub use ::server::*;
+pub mod start {
+    pub use ::process::{dump, port};
+    pub use ::server::start::*;
+}
 pub mod audit {
     pub use ::output::logging::AUDIT_TARGET as LOGGER;
-    pub use ::server::security::audit::AuditBatch as Batch;
-    pub use ::server::security::audit::AuditEvent as Event;
-    pub use ::server::security::audit::AuditOutcome as Outcome;
-    pub use ::server::security::audit::*;
+    pub use ::security::audit::AuditBatch as Batch;
+    pub use ::security::audit::AuditEvent as Event;
+    pub use ::security::audit::AuditOutcome as Outcome;
+    pub use ::security::audit::*;
 }
 pub mod clock {
-    pub use ::server::task::clock::yield_to_others as let_others_go;
-    pub use ::server::task::clock::*;
+    pub use ::runtime::clock::*;
+    pub use ::runtime::yield_now as let_others_go;
 }
 pub mod codec {
     pub use ::codec::*;
@@ -34,19 +38,19 @@ pub mod codec {
     }
 }
 pub mod copies {
-    pub use ::server::backup_source::BackupChannels as Copies;
-    pub use ::server::backup_source::LogRange as Part;
-    pub use ::server::backup_source::serve_log_ranges as lend_log;
-    pub use ::server::backup_source::*;
+    pub use ::process::channels::BackupChannels as Copies;
+    pub use ::process::channels::LogRange as Part;
+    pub use ::server::log::backup_source::serve_log_ranges as lend_log;
+    pub use ::server::log::backup_source::*;
     pub mod retention {
-        pub use ::server::backup_source::retention::BackupPosition as Position;
-        pub use ::server::backup_source::retention::*;
+        pub use ::process::channels::BackupPosition as Position;
+        pub use ::server::log::backup_retention::*;
     }
 }
 pub mod desk {
-    pub use ::server::task::request_channel::QueuedRequest as Question;
-    pub use ::server::task::request_channel::RequestChannel as Desk;
-    pub use ::server::task::request_channel::*;
+    pub use ::runtime::request_channel::QueuedRequest as Question;
+    pub use ::runtime::request_channel::RequestChannel as Desk;
+    pub use ::runtime::request_channel::*;
 }
 pub mod executor {
     pub use ::server::executor::ExecutorContext as Common;
@@ -54,44 +58,45 @@ pub mod executor {
     pub use ::server::executor::*;
 }
 pub mod http {
-    pub use ::server::admin::AdminState as Office;
-    pub use ::server::admin::PageHistory as Record;
-    pub use ::server::admin::*;
+    pub use ::admin::AdminState as Office;
+    pub use ::admin::PageHistory as Record;
+    pub use ::admin::*;
     pub mod secure {
-        pub use ::server::admin::tls::AdminTls as Secure;
-        pub use ::server::admin::tls::*;
+        pub use ::admin::tls::AdminTls as Secure;
+        pub use ::admin::tls::*;
     }
 }
 pub mod log {
     pub use ::server::log::LogTasks as Pipeline;
     pub use ::server::log::*;
     pub mod keeper {
-        pub use ::server::log::member_store::BACKUP_LINK as COPIER;
-        pub use ::server::log::member_store::MemberStore as Keeper;
-        pub use ::server::log::member_store::MemberStoreError as KeeperError;
-        pub use ::server::log::member_store::Truncation as Cut;
-        pub use ::server::log::member_store::*;
+        pub use ::data_dir::member_store::BACKUP_LINK as COPIER;
+        pub use ::data_dir::member_store::MemberStore as Keeper;
+        pub use ::data_dir::member_store::MemberStoreError as KeeperError;
+        pub use ::data_dir::member_store::Truncation as Cut;
+        pub use ::data_dir::member_store::*;
     }
     pub mod recovery {
-        pub use ::server::log::recovery::*;
+        pub use ::data_dir::offline::{export, import};
+        pub use ::data_dir::recovery::*;
         pub mod ahead {
-            pub use ::server::log::recovery::read_ahead::LoadThreads as Threads;
-            pub use ::server::log::recovery::read_ahead::read_ahead as ahead;
-            pub use ::server::log::recovery::read_ahead::*;
+            pub use ::data_dir::recovery::read_ahead::LoadThreads as Threads;
+            pub use ::data_dir::recovery::read_ahead::read_ahead as ahead;
+            pub use ::data_dir::recovery::read_ahead::*;
         }
         pub mod data_paths {
-            pub use ::server::log::recovery::data_paths::is_same_dir as is_same;
-            pub use ::server::log::recovery::data_paths::*;
+            pub use ::data_dir::recovery::data_paths::is_same_dir as is_same;
+            pub use ::data_dir::recovery::data_paths::*;
         }
         pub mod epochs {
-            pub use ::server::log::recovery::epochs::ReadEpochsError as RememberError;
-            pub use ::server::log::recovery::epochs::open_register as remember;
-            pub use ::server::log::recovery::epochs::*;
+            pub use ::data_dir::recovery::epochs::ReadEpochsError as RememberError;
+            pub use ::data_dir::recovery::epochs::open_register as remember;
+            pub use ::data_dir::recovery::epochs::*;
         }
         pub mod generation {
-            pub use ::server::log::recovery::generation::RecoveryStats as Cost;
-            pub use ::server::log::recovery::generation::StoreOptions as Recipe;
-            pub use ::server::log::recovery::generation::*;
+            pub use ::data_dir::recovery::generation::RecoveryStats as Cost;
+            pub use ::data_dir::recovery::generation::StoreOptions as Recipe;
+            pub use ::data_dir::recovery::generation::*;
         }
         pub mod java_dir {
             pub use ::codec::java_dir::ImportedState as Found;
@@ -99,19 +104,19 @@ pub mod log {
             pub use ::codec::java_dir::*;
         }
         pub mod repair {
-            pub use ::server::log::recovery::repair::DataLoss as Loss;
-            pub use ::server::log::recovery::repair::RepairOutcome as Outcome;
-            pub use ::server::log::recovery::repair::*;
+            pub use ::data_dir::recovery::repair::DataLoss as Loss;
+            pub use ::data_dir::recovery::repair::RepairOutcome as Outcome;
+            pub use ::data_dir::recovery::repair::*;
         }
         pub mod restored {
-            pub use ::server::log::recovery::restored::activate as take_place;
-            pub use ::server::log::recovery::restored::*;
+            pub use ::data_dir::offline::restored::activate as take_place;
+            pub use ::data_dir::offline::restored::*;
         }
     }
     pub mod server_log {
-        pub use ::server::log::server_log::AppendTotals as Taken;
-        pub use ::server::log::server_log::BackupHolds as Holds;
-        pub use ::server::log::server_log::*;
+        pub use ::data_dir::server_log::AppendTotals as Taken;
+        pub use ::data_dir::server_log::BackupHolds as Holds;
+        pub use ::data_dir::server_log::*;
     }
     pub mod wait {
         pub use ::server::log::wait::RecentLoad as Moments;
@@ -133,19 +138,19 @@ pub mod messages {
     pub use ::server::mailbox::messages::*;
 }
 pub mod metrics {
-    pub use ::server::metrics::LatencyHistogram as Times;
-    pub use ::server::metrics::SummaryStats as Figures;
-    pub use ::server::metrics::ValueHistogram as Spread;
-    pub use ::server::metrics::*;
+    pub use ::metrics::LatencyHistogram as Times;
+    pub use ::metrics::SummaryStats as Figures;
+    pub use ::metrics::ValueHistogram as Spread;
+    pub use ::metrics::*;
 }
 pub mod replica {
     pub use ::server::replica::*;
     pub mod member {
-        pub use ::server::replica::member::config_in_tree as seen_members;
+        pub use ::data_dir::snapshot::config_in_tree as seen_members;
         pub use ::server::replica::member::*;
     }
     pub mod snapshots {
-        pub use ::server::replica::snapshots::SnapshotBody as Body;
+        pub use ::data_dir::snapshot::SnapshotBody as Body;
         pub use ::server::replica::snapshots::SnapshotGuard as AtWork;
         pub use ::server::replica::snapshots::*;
     }
@@ -163,13 +168,14 @@ pub mod serve {
         pub use ::server::frontend::connection::incoming::*;
     }
     pub mod auth {
-        pub use ::server::frontend::auth::ANONYMOUS_SCHEME as NOBODY;
-        pub use ::server::frontend::auth::AuthOutcome as Verdict;
-        pub use ::server::frontend::auth::*;
+        pub use ::security::auth::ANONYMOUS_SCHEME as NOBODY;
+        pub use ::security::auth::AuthOutcome as Verdict;
+        pub use ::security::auth::*;
+        pub use ::status::report::java_address;
     }
     pub mod browse {
-        pub use ::server::frontend::inspect::browse::NodeQuery as Wish;
-        pub use ::server::frontend::inspect::browse::NodeView as Shown;
+        pub use ::process::channels::NodeQuery as Wish;
+        pub use ::process::channels::NodeView as Shown;
         pub use ::server::frontend::inspect::browse::*;
     }
     pub mod budget {
@@ -193,13 +199,13 @@ pub mod serve {
         pub use ::server::frontend::connection::tasks::*;
     }
     pub mod heavy {
-        pub use ::server::frontend::inspect::top::BYTES_PER_REQUEST as BYTES_OF_A_REQUEST;
-        pub use ::server::frontend::inspect::top::SAMPLE_INTERVAL as ONE_IN;
-        pub use ::server::frontend::inspect::top::SampledClient as Client;
-        pub use ::server::frontend::inspect::top::SketchEntry as Load;
-        pub use ::server::frontend::inspect::top::TopSamples as Seen;
-        pub use ::server::frontend::inspect::top::TopSketch as Sketch;
-        pub use ::server::frontend::inspect::top::*;
+        pub use ::status::top::BYTES_PER_REQUEST as BYTES_OF_A_REQUEST;
+        pub use ::status::top::SAMPLE_INTERVAL as ONE_IN;
+        pub use ::status::top::SampledClient as Client;
+        pub use ::status::top::SketchEntry as Load;
+        pub use ::status::top::TopSamples as Seen;
+        pub use ::status::top::TopSketch as Sketch;
+        pub use ::status::top::*;
     }
     pub mod line {
         pub use ::server::frontend::limits::backpressure::PauseCause as Cause;
@@ -209,9 +215,9 @@ pub mod serve {
         pub use ::server::frontend::limits::backpressure::*;
     }
     pub mod login {
-        pub use ::server::frontend::auth::login::SaslState as Login;
-        pub use ::server::frontend::auth::login::SaslStep as Step;
-        pub use ::server::frontend::auth::login::*;
+        pub use ::security::login::SaslState as Login;
+        pub use ::security::login::SaslStep as Step;
+        pub use ::security::login::*;
     }
     pub mod pieces {
         pub use ::server::frontend::read::chunked_reply::ChunkedReply as Pieces;
@@ -241,49 +247,52 @@ pub mod serve {
     }
     pub mod words {
         pub use ::server::frontend::four_letter::*;
+        pub use ::status::host::{self, environment};
+        pub use ::status::roles::watch_totals;
+        pub use ::status::{mntr, samples};
         pub mod facts {
-            pub use ::server::frontend::four_letter::status::EnsembleStatus as EnsembleFacts;
-            pub use ::server::frontend::four_letter::status::FrontendStatus as ServeFacts;
-            pub use ::server::frontend::four_letter::status::LearnerStatus as MemberFacts;
-            pub use ::server::frontend::four_letter::status::ReplicaStatus as ReplicaFacts;
-            pub use ::server::frontend::four_letter::status::RoleStatus as Facts;
-            pub use ::server::frontend::four_letter::status::StatusQueryId as SurveyId;
-            pub use ::server::frontend::four_letter::status::*;
+            pub use ::status::roles::EnsembleStatus as EnsembleFacts;
+            pub use ::status::roles::FrontendStatus as ServeFacts;
+            pub use ::status::roles::LearnerStatus as MemberFacts;
+            pub use ::status::roles::ReplicaStatus as ReplicaFacts;
+            pub use ::status::roles::RoleStatus as Facts;
+            pub use ::status::roles::StatusQueryId as SurveyId;
+            pub use ::status::roles::*;
         }
         pub mod known {
-            pub use ::server::frontend::four_letter::status_report::StatusReport as Report;
-            pub use ::server::frontend::four_letter::status_report::*;
+            pub use ::status::status_report::StatusReport as Report;
+            pub use ::status::status_report::*;
         }
         pub mod report {
             pub use ::proto::VERSION_TEXT;
-            pub use ::server::frontend::four_letter::report::ConnSessionStatus as SessionFacts;
-            pub use ::server::frontend::four_letter::report::ConnStatus as ConnFacts;
-            pub use ::server::frontend::four_letter::report::ServerSummary as Summary;
-            pub use ::server::frontend::four_letter::report::*;
+            pub use ::status::report::ConnSessionStatus as SessionFacts;
+            pub use ::status::report::ConnStatus as ConnFacts;
+            pub use ::status::report::ServerSummary as Summary;
+            pub use ::status::report::*;
         }
         pub mod word {
-            pub use ::server::frontend::four_letter::command::FourLetterCommand as Word;
-            pub use ::server::frontend::four_letter::command::*;
+            pub use ::status::command::FourLetterCommand as Word;
+            pub use ::status::command::*;
         }
     }
 }
 pub mod shared {
-    pub use ::server::executor::shared::HandshakeGuard as Underway;
-    pub use ::server::executor::shared::LimitReached as Crowded;
-    pub use ::server::executor::shared::LogRoom as Room;
-    pub use ::server::executor::shared::*;
+    pub use ::process::shared::HandshakeGuard as Underway;
+    pub use ::process::shared::LimitReached as Crowded;
+    pub use ::process::shared::LogRoom as Room;
+    pub use ::process::shared::*;
 }
 pub mod signals {
-    pub use ::server::process::signals::StopReason as Reason;
-    pub use ::server::process::signals::*;
+    pub use ::process::signals::StopReason as Reason;
+    pub use ::process::signals::*;
 }
 pub mod supervisor {
-    pub use ::server::process::systemd::notify_when_ready as tell_when_ready;
-    pub use ::server::process::systemd::*;
+    pub use ::process::systemd::notify_when_ready as tell_when_ready;
+    pub use ::process::systemd::*;
 }
 pub mod troubles {
-    pub use ::server::task::log_throttle::LogThrottle as Troubles;
-    pub use ::server::task::log_throttle::*;
+    pub use ::output::log_throttle::LogThrottle as Troubles;
+    pub use ::output::log_throttle::*;
 }
 pub mod wiring {
     pub use ::server::executor::wiring::RecoveredData as Loaded;

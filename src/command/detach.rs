@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use data_dir::offline::detach::{Detached, detach};
 use output::outln;
-use server::log::recovery::detach::{Detached, detach};
 
 use super::defines::Defines;
 use super::offline;

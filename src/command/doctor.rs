@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{fs, io};
 
+use admin::own_address;
 use backup::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
 use clap::Args;
 use cli::command::credentials::Credentials;
@@ -23,7 +24,6 @@ use jiff::Timestamp;
 use output::cause::with_cause;
 use output::stdout::print;
 use output::{errln, outln};
-use server::admin::own_address;
 use tokio::runtime;
 
 use super::defines::Defines;

@@ -1,11 +1,11 @@
 //! `drain`: moves all clients and the leadership away from a member, and waits until that is done.
 //!
-//! The member does the work (`server::admin::balance`), and continues if this command ends first.
+//! The member does the work (`admin::balance`), and continues if this command ends first.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use ::server::admin::balance::messages::{DrainRequest, DrainStatus, Rate};
+use admin::balance::messages::{DrainRequest, DrainStatus, Rate};
 use clap::Args;
 use cli::command::credentials::Credentials;
 use output::{duration, outln};

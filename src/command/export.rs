@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use config::Config;
+use data_dir::offline::export::{Exported, export};
 use output::outln;
-use server::log::recovery::export::{Exported, export};
 
 use super::defines::Defines;
 use super::offline;

@@ -7,10 +7,10 @@ use std::{fs, io};
 use clap::Args;
 use codec::java_dir::{self, ImportedState, LOG, LogDir, UnreadableData, VERSION_DIR, version_dir};
 use config::Config;
+use data_dir::offline::import;
+use data_dir::offline::owner::as_caller;
+use data_dir::recovery::data_paths::is_same_dir;
 use output::outln;
-use server::log::recovery::data_paths::is_same_dir;
-use server::log::recovery::import;
-use server::process::owner::as_caller;
 use tuning::shell::quoted;
 
 use super::defines::Defines;

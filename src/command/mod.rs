@@ -208,7 +208,7 @@ fn prepare() -> Result<Command, String> {
 
 /// Parses the command line, runs the subcommand, and returns the exit code.
 pub fn run() -> ExitCode {
-    ::server::process::memory::set_release(crate::sys::release_memory);
+    ::process::memory::set_release(crate::sys::release_memory);
     if let Some(exit) = job::supervise_if_asked() {
         return exit;
     }

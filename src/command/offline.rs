@@ -5,11 +5,10 @@ use std::process::ExitCode;
 
 use cli::command::exit::Exit;
 use config::{Config, LoadError};
+use data_dir::offline::{owner, restored};
 use output::cause::with_cause;
+use process::error::RunError;
 use runtime::Driver;
-use server::error::RunError;
-use server::log::recovery::restored;
-use server::process::owner;
 
 use super::defines::Defines;
 

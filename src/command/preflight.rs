@@ -8,11 +8,11 @@ use std::io;
 
 use cli::command::exit::Exit;
 use config::Config;
+use data_dir::recovery;
+use data_dir::recovery::data_paths::DataPaths;
+use process::error::RunError;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
-use server::error::RunError;
-use server::log::recovery;
-use server::log::recovery::data_paths::DataPaths;
 use tuning::Plan;
 use tuning::host::{self, Finding, FindingSubject, HostRequirements, Severity};
 

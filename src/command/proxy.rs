@@ -50,7 +50,7 @@ fn serve(config: Config) -> Result<(), String> {
     tracing::info!("ringkeeper {} starts as a proxy", env!("CARGO_PKG_VERSION"));
     let handle = signals.handle();
     let mut proxy = Proxy::start(config, move || handle.close())?;
-    server::process::systemd::notify_ready();
+    process::systemd::notify_ready();
     loop {
         match signals.forever().next() {
             Some(SIGHUP) => proxy.reload(),

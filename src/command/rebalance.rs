@@ -1,13 +1,13 @@
 //! `rebalance`: spreads the client connections evenly over the members, once.
 //!
-//! The command asks each member for one round at a time (`server::admin::balance`), and decides when to stop. The members
+//! The command asks each member for one round at a time (`admin::balance`), and decides when to stop. The members
 //! decide what to close.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use ::server::admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest, RebalanceRound, describe};
-use ::server::admin::balance::plan::{self, Spread};
+use admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest, RebalanceRound, describe};
+use admin::balance::plan::{self, Spread};
 use clap::Args;
 use cli::command::credentials::Credentials;
 use output::{duration, errln, outln};

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use config::Config;
+use data_dir::host::OsHost;
 use output::outln;
-use server::host::OsHost;
-use server::recover::{Decision, Plan, Recovered, Report, recover};
+use recover::{Decision, Plan, Recovered, Report, recover};
 
 use super::defines::Defines;
 use super::offline;

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use config::Config;
+use data_dir::recovery::repair::{self, DataLoss, RepairOutcome};
 use output::outln;
-use server::log::recovery::repair::{self, DataLoss, RepairOutcome};
 
 use super::defines::Defines;
 use super::offline;

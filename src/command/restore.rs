@@ -9,11 +9,11 @@ use backup::state;
 use clap::Args;
 use codec::java_dir::{ImportedState, UnreadableData};
 use config::Config;
+use data_dir::offline::import::import;
+use data_dir::offline::owner::as_caller;
 use jiff::Span;
 use output::outln;
-use server::error::RunError;
-use server::log::recovery::import::import;
-use server::process::owner::as_caller;
+use process::error::RunError;
 use tuning::shell::quoted;
 
 use super::defines::Defines;

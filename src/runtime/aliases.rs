@@ -18,3 +18,17 @@ pub fn make(builder: LocalExecutorBuilder, polls: bool) -> Result<LocalExecutor,
 pub fn run<T>(executor: &LocalExecutor, future: impl Future<Output = T>) -> T {
     glommio_driver::run(executor, true, future)
 }
+
+#[doc(hidden)]
+impl<Q, A> crate::request_channel::RequestChannel<Q, A> {
+    pub async fn ask(&self, body: Q) -> Option<A> {
+        self.request(body).await
+    }
+}
+
+#[doc(hidden)]
+impl crate::notify::Notify {
+    pub fn ring(&self) {
+        self.notify();
+    }
+}

@@ -1,8 +1,9 @@
 //! Reads the clocks of the machine, which may be [simulated](crate::environment).
 
 use std::sync::LazyLock;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ids::Millis;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::environment;
@@ -33,4 +34,39 @@ pub fn uptime_at(instant: Instant) -> Duration {
     });
     let (uptime, origin) = environment::current().map_or_else(|| *ORIGIN, |it| (Duration::ZERO, it.booted()));
     uptime + instant.saturating_duration_since(origin)
+}
+
+/// The wall clock and the monotonic clock, read together.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Wall clock in ms since 1970. Used only for ctime and mtime.
+    pub wall: Millis,
+    /// Monotonic clock in ms. Used for all timeouts.
+    pub monotonic: Millis,
+    /// The same time at full precision, for measuring latencies.
+    pub instant: Instant,
+}
+
+impl Now {
+    /// Reads the clocks.
+    pub fn read() -> Now {
+        let instant = now();
+        Now { wall: wall(), monotonic: since_boot(instant), instant }
+    }
+}
+
+/// Returns milliseconds since 1970, or 0 if the host's clock is set to an earlier date.
+fn wall() -> Millis {
+    let since = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Millis::new(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Returns milliseconds since boot. This clock cannot be set, so correcting the date expires nothing.
+pub fn monotonic() -> Millis {
+    since_boot(now())
+}
+
+/// Converts an instant to milliseconds since boot, which saves a second reading of the same clock.
+fn since_boot(instant: Instant) -> Millis {
+    Millis::new(uptime_at(instant).as_millis() as i64)
 }

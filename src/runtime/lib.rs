@@ -8,18 +8,21 @@
 //! other, whatever their drivers are, and with the threads of [`blocking`].
 //!
 //! Scheduling is cooperative. A task runs until it awaits something that is not ready, so long-running work must call
-//! [`yield_now`].
+//! [`yield_now`] after each slice of [`work`].
 //!
 //! A simulator can replace the machine behind this crate: see [`environment`].
 
 mod aliases;
 pub mod blocking;
-mod clock;
+pub mod clock;
 pub mod environment;
 mod event_loop;
 mod executor;
 pub mod file;
 mod glommio_driver;
+pub mod mutex;
+pub mod notify;
+pub mod request_channel;
 pub mod socket;
 mod source;
 mod sys;
@@ -28,6 +31,7 @@ mod task;
 mod tests;
 mod thread;
 mod time;
+pub mod work;
 
 #[doc(hidden)]
 pub use aliases::{builder, make, run};

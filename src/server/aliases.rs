@@ -2,88 +2,37 @@
 
 #![allow(non_upper_case_globals, reason = "the constants stand in for enum variants")]
 
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::oneshot;
-use ids::{Sid, Zxid};
 use net::buffer::{ReceiveBuffer, ReplyFrame};
 use net::conn::Connection;
+use process::shared::Shared;
+use runtime::clock::Now;
 use rustls::pki_types::CertificateDer;
-use storage::{Disk, SyncError};
+use status::command::FourLetterCommand;
+use status::status_report::StatusReport;
 
-use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
 use crate::frontend::Frontend;
-use crate::frontend::auth::AuthOutcome;
 use crate::frontend::auth::kerberos::{KerberosVerifier, VerifyRequest};
-use crate::frontend::auth::login::SaslState;
 use crate::frontend::connection::incoming::PortTlsMode;
 use crate::frontend::connection::tls::{ClientTlsAcceptor, TlsRejection};
-use crate::frontend::four_letter::command::FourLetterCommand;
-use crate::frontend::four_letter::status_report::StatusReport;
-use crate::frontend::inspect::top::{SketchEntry, TopSketch};
 use crate::frontend::limits::backpressure::{PauseCause, ReadPass};
 use crate::frontend::read::chunked_reply::ChunkedReply;
 use crate::link::links::Links;
-use crate::log::recovery::data_paths::DataPaths;
-use crate::log::server_log::{ServerLog, Synced};
 use crate::mailbox::MailboxEnds;
 use crate::mailbox::messages::ConnId;
-use crate::metrics::{Counter, LatencyHistogram, Metrics, Summary, SummaryStats, ValueHistogram};
 use crate::replica::Replica;
 use crate::replica::member::Member;
-use crate::start::dump::{DumpEntry, ThreadDump};
-use crate::task::clock::Now;
-use crate::task::mutex::MutexGuard;
-use crate::task::notify::Notify;
-use crate::task::request_channel::RequestChannel;
-
-#[doc(hidden)]
-impl Metrics {
-    pub fn note(&mut self, summary: Summary, value: u64) {
-        self.record(summary, value);
-    }
-
-    pub fn behind(&mut self, learner: Sid, txns: u64, ms: u64) {
-        self.record_learner_lag(learner, txns, ms);
-    }
-
-    pub fn counted(&self, counter: Counter) -> u64 {
-        self.counter_value(counter)
-    }
-
-    pub fn noted_since(&self, before: &Metrics, summary: Summary) -> u64 {
-        self.sum_since(before, summary)
-    }
-}
-
-#[doc(hidden)]
-impl ValueHistogram {
-    pub fn figures(&self) -> SummaryStats {
-        self.stats()
-    }
-}
-
-#[doc(hidden)]
-impl LatencyHistogram {
-    pub fn figures(&self) -> SummaryStats {
-        self.stats()
-    }
-}
 
 #[doc(hidden)]
 impl PortTlsMode {
     pub const Either: PortTlsMode = PortTlsMode::Optional;
 
     pub const Tls: PortTlsMode = PortTlsMode::Required;
-}
-
-#[doc(hidden)]
-impl AuthOutcome {
-    pub const Forgotten: AuthOutcome = AuthOutcome::Cleared;
 }
 
 #[doc(hidden)]
@@ -123,13 +72,6 @@ impl Frontend {
 }
 
 #[doc(hidden)]
-impl<K> TopSketch<K> {
-    pub fn loads(&self) -> &[SketchEntry<K>] {
-        self.entries()
-    }
-}
-
-#[doc(hidden)]
 impl PauseCause {
     pub const Itself: PauseCause = PauseCause::OwnBacklog;
 }
@@ -139,13 +81,6 @@ impl ReadPass {
     pub fn serve(&mut self) {
         self.on_frame_handled();
     }
-}
-
-#[doc(hidden)]
-impl SaslState {
-    pub const Away: SaslState = SaslState::Verifying;
-
-    pub const Over: SaslState = SaslState::Finished;
 }
 
 #[doc(hidden)]
@@ -181,13 +116,6 @@ impl KerberosVerifier {
 }
 
 #[doc(hidden)]
-impl<Q, A> RequestChannel<Q, A> {
-    pub async fn ask(&self, reply_to: Q) -> Option<A> {
-        self.request(reply_to).await
-    }
-}
-
-#[doc(hidden)]
 impl Links {
     pub fn is_quiet(&self) -> bool {
         self.has_no_connections()
@@ -202,13 +130,6 @@ impl Links {
 impl<T: Send + 'static> MailboxEnds<T> {
     pub fn apart() -> (MailboxEnds<T>, MailboxEnds<T>) {
         Self::between_executors()
-    }
-}
-
-#[doc(hidden)]
-impl Notify {
-    pub fn ring(&self) {
-        self.notify();
     }
 }
 
@@ -232,28 +153,6 @@ impl Replica {
 }
 
 #[doc(hidden)]
-impl Shared {
-    pub fn count_copy(&self, counter: Counter) {
-        self.count_admin(counter);
-    }
-
-    pub fn copies(&self) -> Metrics {
-        self.admin_metrics()
-    }
-}
-
-#[doc(hidden)]
-impl ThreadDump {
-    pub fn tell(&self, signal: &str) {
-        self.log(signal);
-    }
-
-    pub fn enrol(&self, roles: String) -> DumpEntry {
-        self.register(roles)
-    }
-}
-
-#[doc(hidden)]
 impl Roles {
     pub fn order<R>(&self, now: Now, act: impl FnOnce(&mut Replica) -> R) -> R {
         self.with_replica(now, act)
@@ -265,48 +164,6 @@ impl Roles {
 
     pub fn orders(&self) -> bool {
         self.has_replica()
-    }
-}
-
-#[doc(hidden)]
-impl DataPaths {
-    pub fn are_two(&self) -> bool {
-        self.has_separate_log_dir()
-    }
-
-    pub fn of(&self, generation: u64) -> DataPaths {
-        self.with_generation(generation)
-    }
-
-    pub fn unfinished(&self) -> PathBuf {
-        self.import_dir()
-    }
-}
-
-#[doc(hidden)]
-impl<D: Disk> ServerLog<D> {
-    pub fn take(&self, zxid: Zxid, entry: &[u8]) {
-        self.append_or_queue(zxid, entry);
-    }
-
-    pub fn take_waiting(&self) {
-        self.append_queued();
-    }
-
-    pub fn want_purge(&self, oldest: u64) {
-        self.request_purge(oldest);
-    }
-
-    pub fn forget_purges(&self) {
-        self.cancel_purges();
-    }
-
-    pub async fn end_preparing(&self) -> MutexGuard<'_> {
-        self.finish_preparing().await
-    }
-
-    pub async fn sync_within(&self, _pass: &MutexGuard<'_>) -> Result<Synced, SyncError> {
-        self.sync_locked(_pass).await
     }
 }
 

@@ -6,10 +6,10 @@
 //! Invariant: shutdown follows the flow of messages. The replica stops accepting requests and waits for those in
 //! flight. It then sends `End` to the frontends and the log, which stop after receiving it.
 
+pub mod barrier;
 mod founder;
 mod member;
 mod roles;
-pub mod shared;
 mod shutdown;
 mod status;
 pub mod turn;
@@ -22,42 +22,43 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ::status::command::FourLetterCommand;
+use ::status::status_report::StatusReport;
 use config::{Config, LogStrategy};
-use runtime::Task;
+use data_dir::host::Host;
+use data_dir::member_list;
+use data_dir::member_store::MemberStore;
+use data_dir::recovery::data_paths::DataPaths;
+use data_dir::recovery::{self, Recovery};
+use data_dir::server_log::ServerLog;
+use process::channels::{BackupChannels, NodeQuery, NodeView};
+use process::dump::DumpEntry;
+use process::error::RunError;
+use process::reload::Reloads;
+use process::shared::Shared;
+use process::signals::Stop;
+use runtime::notify::Notify;
+use runtime::request_channel::RequestChannel;
+use runtime::{Task, work};
+use security::certificates::Certificates;
 use storage::{Disk, Wait};
 use tree::code::Code;
 use tuning::{Plan, Role};
 
-use crate::backup_source::{BackupChannels, retention, serve_log_ranges};
-use crate::error::RunError;
 use crate::frontend::four_letter::TRACE_MASK_DEFAULT;
-use crate::frontend::four_letter::command::FourLetterCommand;
-use crate::frontend::four_letter::status_report::StatusReport;
-use crate::frontend::inspect::browse::{NodeQuery, NodeView};
-use crate::host::Host;
 use crate::link::LinkSettings;
 use crate::link::configure::link_settings;
 use crate::link::links::Links;
-use crate::log::LogTasks;
-use crate::log::member_store::MemberStore;
-use crate::log::recovery::data_paths::DataPaths;
-use crate::log::recovery::{self, Recovery};
+use crate::link::messages::{HeartbeatEnds, LinkEnds};
+use crate::log::backup_source::serve_log_ranges;
 use crate::log::scrub::Scrubber;
-use crate::log::server_log::ServerLog;
 use crate::log::wait::{RecentLoad, WaitRule};
+use crate::log::{LogTasks, backup_retention};
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::FromLog;
-use crate::process::reload::Reloads;
-use crate::process::signals::Stop;
-use crate::security::certificates::Certificates;
-use crate::start::dump::DumpEntry;
-use crate::task::notify::Notify;
-use crate::task::request_channel::RequestChannel;
-use crate::task::work;
-use crate::{member_list, monitor};
-use shared::Shared;
+use crate::monitor;
 use turn::Roles;
-use wiring::{HeartbeatEnds, LinkEnds, LogEnds, RecoveredData, Wired, Wiring};
+use wiring::{LogEnds, RecoveredData, Wired, Wiring};
 
 /// The configuration and shared handles that every executor receives.
 #[derive(Clone)]
@@ -204,7 +205,7 @@ impl<H: Host> ExecutorState<H> {
         pipeline.spawn();
         runtime::spawn(serve_log_ranges(Rc::clone(&pipeline.store), self.context.backups.log.clone())).detach();
         let (positions, held_mib) = (self.context.backups.positions.clone(), config.local.storage.backup_log_max_mib);
-        runtime::spawn(retention::hold_log(disk.clone(), Rc::clone(&log), positions, u64::from(held_mib) << 20))
+        runtime::spawn(backup_retention::hold_log(disk.clone(), Rc::clone(&log), positions, u64::from(held_mib) << 20))
             .detach();
         Scrubber::start(disk, config.local.storage.scrub, Rc::clone(&pipeline.store), Arc::clone(&self.context.shared));
         let store = Rc::clone(&pipeline.store);

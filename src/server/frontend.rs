@@ -44,23 +44,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ids::{Millis, SessionId, Zxid};
+use metrics::{Counter, Latency, Metrics, Summary};
 use net::buffer::{ReceiveBuffer, RequestCopier};
 use net::conn::Flushed;
+use output::log_throttle::LogThrottle;
+use process::shared::Shared;
+use runtime::clock::Now;
+use runtime::notify::Notify;
+use runtime::work::{self, Slice};
+use security::login::SaslState;
+use status::roles::Mode;
+use status::top::RequestSampler;
 use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::watch::Watches;
 
-use crate::executor::shared::Shared;
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{ClientConn, ConnId, Mode, ReplyTo, ToReplica};
-use crate::metrics::{Counter, Latency, Metrics, Summary};
-use crate::task::clock::Now;
-use crate::task::log_throttle::LogThrottle;
-use crate::task::notify::Notify;
-use crate::task::work::{self, Slice};
-use auth::login::SaslState;
+use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, ToReplica};
 use connection::{Conn, Phase};
-use inspect::top::RequestSampler;
 use limits::backpressure::{PauseCause, ReadPass, WaitQueues};
 use limits::budget::MemoryBudget;
 use queue::Backlog;
@@ -251,7 +252,7 @@ impl Frontend {
             audit: auth::audit::Auditor::default(),
             mode_since: stands_since,
             status_queries: inspect::status_query::StatusQueries::default(),
-            sampler: RequestSampler::new(),
+            sampler: RequestSampler::default(),
             digests: VecDeque::new(),
             tree_replacements: 0,
             digest_difference: 0,

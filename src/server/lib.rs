@@ -15,22 +15,15 @@
 //! gets data for backups through [`backup_source`]. [`security`], [`process`], [`metrics`] and [`task`] support all roles.
 //! [`host`] and [`monitor`] let the simulator run this code.
 
-pub mod admin;
 mod aliases;
-pub mod backup_source;
-pub mod error;
 pub mod executor;
 pub mod frontend;
-pub mod host;
 pub mod link;
 pub mod log;
 pub mod mailbox;
-mod member_list;
-pub mod metrics;
 pub mod monitor;
-pub mod process;
-pub mod recover;
 pub mod replica;
-pub mod security;
 pub mod start;
-pub mod task;
+
+// The types in the signature of `start::run`.
+pub use process::{self, error};

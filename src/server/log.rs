@@ -12,11 +12,10 @@
 //! - Every entry that arrives is eventually appended, in order, or the server exits without acknowledging it.
 //! - Entries are reported as durable before any result that depends on their durability.
 
+pub mod backup_retention;
+pub mod backup_source;
 mod commands;
-pub mod member_store;
-pub mod recovery;
 pub(crate) mod scrub;
-pub mod server_log;
 pub mod wait;
 
 use std::cell::{Cell, RefCell};
@@ -25,17 +24,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use data_dir::member_store::MemberStore;
+use data_dir::server_log::{AppendTotals, ServerLog, Synced};
 use ids::Zxid;
 use output::cause::with_cause;
+use process::shared::{LogRoom, Shared};
+use process::signals::Stop;
+use runtime::notify::Notify;
 use storage::{AppendError, Disk, OsDisk, Wait};
 
-use crate::executor::shared::{LogRoom, Shared};
 use crate::mailbox::messages::{FromLog, ToLog};
 use crate::mailbox::{Inlet, Outlet};
-use crate::process::signals::Stop;
-use crate::task::notify::Notify;
-use member_store::MemberStore;
-use server_log::{AppendTotals, ServerLog, Synced};
 use wait::WaitRule;
 
 /// How long the log must be idle before its last batch is confirmed by `Log::mark`.

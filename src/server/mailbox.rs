@@ -21,8 +21,7 @@ use std::rc::Rc;
 use std::{iter, mem};
 
 use async_channel::{Receiver, Sender, TrySendError};
-
-use crate::task::notify::Notify;
+use runtime::notify::Notify;
 
 /// The maximum number of batches in flight in one mailbox.
 pub const BATCHES_MAX: usize = 64;

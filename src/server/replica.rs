@@ -35,7 +35,15 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ::status::command::FourLetterCommand;
+use ::status::roles::{ReplicaStatus, RoleStatus, StatusQueryId};
+use data_dir::snapshot::config_in_tree;
 use ids::{Millis, SessionId, Xid, Zxid};
+use metrics::Metrics;
+use process::shared::{LogRoom, Shared};
+use runtime::clock::Now;
+use runtime::notify::Notify;
+use runtime::work::{self, Slice};
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::effects::Effects;
@@ -46,17 +54,10 @@ use tree::session::SessionTracker;
 use tree::tree::Tree;
 use zab::message::LinkId;
 
-use crate::executor::shared::{LogRoom, Shared};
-use crate::frontend::four_letter::command::FourLetterCommand;
-use crate::frontend::four_letter::status::{ReplicaStatus, RoleStatus, StatusQueryId};
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica};
-use crate::metrics::Metrics;
 use crate::monitor;
-use crate::task::clock::Now;
-use crate::task::notify::Notify;
-use crate::task::work::{self, Slice};
 use log_port::LogPort;
 use member::{Member, MemberParts};
 use snapshots::SnapshotControl;
@@ -202,7 +203,7 @@ impl Replica {
         } = parts;
         let snapshot_control = Rc::new(SnapshotControl::default());
         let last = tree.borrow().last_zxid();
-        let seen = member::config_in_tree(&tree.borrow());
+        let seen = config_in_tree(&tree.borrow());
         if member.is_some() {
             snapshot_control.set_durable(last);
         }

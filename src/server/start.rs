@@ -6,34 +6,33 @@
 //! Invariant: no client is served until every tree has all acknowledged writes. On a signal, the server stops accepting
 //! requests, makes those in flight durable, answers them, and exits with code 0.
 
-pub mod dump;
 mod executors;
-pub mod port;
 
 use std::sync::Mutex;
 
+use admin::balance::Balancing;
+use admin::tls::AdminTls;
+use admin::{AdminState, PageHistory, RestoreGate};
 use client::transport;
 use config::{Config, EffectiveSetting, TlsStores, without_secrets};
+use data_dir::host::OsHost;
+use data_dir::offline::restored;
+use data_dir::recovery;
+use data_dir::recovery::data_paths::DataPaths;
 use futures_lite::future::block_on;
+use process::dump::ThreadDump;
+use process::error::RunError;
+use process::reload::{Reloader, Reloads};
+use process::signals::{Stop, StopReason};
+use process::systemd;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use security::audit;
+use security::certificates::Certificates;
 use storage::DirLock;
 use tls::verify::explain_to_client;
 use tuning::Plan;
 
-use crate::admin::balance::Balancing;
-use crate::admin::tls::AdminTls;
-use crate::admin::{self, AdminState, PageHistory, RestoreGate};
-use crate::error::RunError;
 use crate::executor::ExecutorContext;
-use crate::host::OsHost;
-use crate::log::recovery;
-use crate::log::recovery::data_paths::DataPaths;
-use crate::process::reload::{Reloader, Reloads};
-use crate::process::signals::{Stop, StopReason};
-use crate::process::systemd;
-use crate::security::audit;
-use crate::security::certificates::Certificates;
-use dump::ThreadDump;
 pub use executors::run_executors;
 
 /// How a server run ended, if it did not fail.
@@ -92,7 +91,7 @@ fn disable_core_dumps() {
 /// Puts restored data in place, and locks the directories against other servers until the locks are dropped.
 fn claim_data(config: &Config) -> Result<Vec<DirLock>, RunError> {
     let paths = DataPaths::new(config);
-    recovery::restored::activate(config)?;
+    restored::activate(config)?;
     // Check before locking, because locking creates files.
     recovery::refuse_foreign_data(config, &paths)?;
     recovery::lock(&paths, config)

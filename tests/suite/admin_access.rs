@@ -176,7 +176,7 @@ fn cli(server: &Server, words: &[&str]) {
 
 #[test]
 fn every_route_of_the_server_has_a_level_here() {
-    assert_eq!(server::admin::routes("/commands"), routes().into_keys().collect::<Vec<_>>());
+    assert_eq!(admin::routes("/commands"), routes().into_keys().collect::<Vec<_>>());
 }
 
 #[test]

@@ -278,7 +278,7 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
         run(&mut network.inside(&curl), LIMIT)
     };
     until("it is ready", || request("192.0.2.1", "GET /ready").stderr == "200");
-    for route in server::admin::routes("/commands") {
+    for route in admin::routes("/commands") {
         let response = request("192.0.2.1", &route);
         let is_public = ["GET /live", "GET /ready", "GET /metrics", "GET /commands/ruok"].contains(&&*route);
         assert_eq!(response.stderr, if is_public { "200" } else { "403" }, "{route}");

@@ -7,13 +7,12 @@ use std::io;
 use std::path::PathBuf;
 
 use config::Config;
+use data_dir::member_store::MemberStore;
 use output::cause::with_cause;
+use process::error::RunError;
 use storage::Disk;
 use zab::origin::DataOrigin;
 use zab::outbox::Epochs;
-
-use crate::error::RunError;
-use crate::log::member_store::MemberStore;
 
 /// The file's name. Both directories are checked: ZooKeeper looks in dataLogDir, but its script and documentation use
 /// dataDir.

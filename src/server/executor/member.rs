@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use config::{Config, Membership};
+use data_dir::host::Host;
+use data_dir::member_list;
+use data_dir::recovery::data_paths::DataPaths;
 use ids::SessionId;
+use process::signals::Stop;
 use zab::config::EnsembleConfig;
 use zab::election::ElectionSettings;
 use zab::origin::EnsembleId;
 use zab::outbox::Epochs;
 use zab::settings::ZabLimits;
 
-use crate::host::Host;
 use crate::link::messages::ToLink;
-use crate::log::recovery::data_paths::DataPaths;
 use crate::mailbox::Outlet;
-use crate::member_list;
-use crate::process::signals::Stop;
 use crate::replica::member::MemberParts;
 
 /// How long a member without a leader waits before serving read-only. As in ZooKeeper, it waits one tick if that is

@@ -6,17 +6,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use data_dir::host::Host;
+use process::error::RunError;
+use process::signals::StopReason;
+use runtime::clock::Now;
+use runtime::notify::Notify;
 use runtime::{sleep, timeout};
 
+use super::turn::Roles;
 use super::{ExecutorState, LogRole};
-use crate::error::RunError;
-use crate::executor::turn::Roles;
-use crate::host::Host;
 use crate::link::links::{FINISH_MAX, Links};
-use crate::process::signals::StopReason;
 use crate::replica::Replica;
-use crate::task::clock::Now;
-use crate::task::notify::Notify;
 
 /// How long the other executors wait for the replica's `End`, in addition to the replica's own shutdown timeout.
 const END_MARGIN: Duration = Duration::from_secs(2);

@@ -2,10 +2,11 @@
 
 use std::rc::Rc;
 
+use data_dir::host::Host;
+use process::dump::DumpEntry;
+use runtime::clock::Now;
+
 use super::ExecutorState;
-use crate::host::Host;
-use crate::start::dump::DumpEntry;
-use crate::task::clock::Now;
 
 impl<H: Host> ExecutorState<H> {
     /// Spawns the task that answers thread dump requests for this executor's roles.

@@ -8,7 +8,7 @@
 //! therefore prepared in the turn that received it, and answered in the turn that committed it. No role stays borrowed
 //! while another one runs.
 //!
-//! A turn does a bounded amount of [work](crate::task::work). Between turns, the executor must get to poll its sockets
+//! A turn does a bounded amount of [work](runtime::work). Between turns, the executor must get to poll its sockets
 //! and timers: [`client_gate`] ensures that for client tasks, and the other tasks here yield by themselves.
 
 pub mod client_gate;
@@ -20,7 +20,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future;
+use metrics::{Counter, Latency, Summary};
+use runtime::clock::Now;
+use runtime::notify::Notify;
 use runtime::sleep;
+use runtime::work::Slice;
 
 use super::wiring::ReplicaInlets;
 use crate::frontend::Frontend;
@@ -28,11 +32,7 @@ use crate::link::links::Links;
 use crate::link::messages::FromLink;
 use crate::mailbox::Inlet;
 use crate::mailbox::messages::{FromLog, ToFrontend, ToReplica};
-use crate::metrics::{Counter, Latency, Summary};
 use crate::replica::Replica;
-use crate::task::clock::Now;
-use crate::task::notify::Notify;
-use crate::task::work::Slice;
 use client_gate::{ClientGate, ROUND_MAX};
 use timing::{Cause, TurnTimes};
 

@@ -8,18 +8,18 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use data_dir::recovery::generation::RecoveryStats;
 use futures_channel::oneshot;
+use runtime::notify::Notify;
 use tree::tree::Tree;
 use tuning::{Plan, Role};
 use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
 use crate::frontend::connection::incoming::IncomingConnection;
-use crate::link::messages::{FromLink, ToLink};
-use crate::log::recovery::generation::RecoveryStats;
+use crate::link::messages::{FromLink, HeartbeatEnds, LinkEnds, ToLink};
 use crate::mailbox::messages::{FromLog, ToFrontend, ToLog, ToReplica};
 use crate::mailbox::{Inlet, MailboxEnds, Outlet, Weigh};
-use crate::task::notify::Notify;
 
 /// One executor's unconnected mailbox ends, and the channel on which it receives its tree.
 #[derive(Default)]
@@ -120,24 +120,6 @@ pub struct LogEnds {
     pub to_replica: Outlet<FromLog>,
     /// One sender for each executor that needs the recovered data.
     pub deliveries: Vec<oneshot::Sender<RecoveredData>>,
-}
-
-/// The mailboxes of the link.
-pub struct LinkEnds {
-    /// Commands from the replica.
-    pub from_replica: Inlet<ToLink>,
-    /// Connection events and received bytes for the replica.
-    pub to_replica: Outlet<FromLink>,
-    /// Notified when the mailbox to the replica has room again.
-    pub mailbox_room: Rc<Notify>,
-}
-
-/// The mailboxes that connect the link's executor to the heartbeat thread.
-pub struct HeartbeatEnds {
-    /// The replica's commands for the election port.
-    pub to_thread: Outlet<ToLink>,
-    /// The election port's events for the replica.
-    pub from_thread: Inlet<FromLink>,
 }
 
 /// Returns the wiring of the heartbeat thread, and connects it to the link's in `all`. To the thread, the link's executor

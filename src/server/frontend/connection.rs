@@ -20,20 +20,20 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use ids::{Millis, SessionId};
+use metrics::RequestLatency;
 use net::buffer::Frame;
 use proto::opcode::OpCode;
 use proto::record::ProxyHello;
+use runtime::notify::Notify;
+use security::login::SaslState;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::watch_fire::Rewatch;
 
-use super::auth::login::SaslState;
 use super::limits::backpressure::{PauseCause, WaitPosition};
 use super::queue::{Queue, Wait};
 use super::resume::replay::Replay;
 use crate::mailbox::messages::ConnId;
-use crate::metrics::RequestLatency;
-use crate::task::notify::Notify;
 use client_link::ClientLink;
 
 /// Maximum total size of one connection's identities. Each auth packet may add one, and every ACL with an `auth` entry

@@ -12,21 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ids::{SessionId, Xid};
+use metrics::{Counter, Latency};
 use net::buffer::{Frame, ReceiveBuffer};
 use proto::jute::decode;
 use proto::opcode::OpCode;
 use proto::record::{AuthPacket, CONTROL_OP, RESUME_OP, ReplyHeader, RequestHeader, xid};
+use runtime::clock::Now;
+use runtime::work;
+use security::auth::{AuthOutcome, authenticate, is_ensemble_unnamed};
+use status::roles::Mode;
+use status::top::SampledClient;
 use tree::code::Code;
 
-use super::auth::{AuthOutcome, authenticate, is_ensemble_unnamed};
 use super::connection::{HEADER_LEN, Phase, RequestContext, body_of};
-use super::inspect::top::SampledClient;
 use super::queue::{Entry, Wait};
 use super::{Frontend, ReaderAction};
-use crate::mailbox::messages::{ConnId, Mode, ToReplica};
-use crate::metrics::{Counter, Latency};
-use crate::task::clock::Now;
-use crate::task::work;
+use crate::mailbox::messages::{ConnId, ToReplica};
 
 /// Maximum number of characters of an unknown scheme that are logged.
 const SCHEME_SHOWN_MAX: usize = 32;

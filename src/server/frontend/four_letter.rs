@@ -1,14 +1,7 @@
 //! Four-letter commands. Those that need only this frontend's state are answered immediately; the others need a status
 //! query of all frontends.
 
-pub mod command;
 pub(crate) mod conf;
-pub mod host;
-pub mod mntr;
-pub mod report;
-pub mod samples;
-pub mod status;
-pub mod status_report;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,10 +9,19 @@ use std::mem;
 
 use client::roster;
 use ids::{Millis, SessionId};
+use metrics::families::line;
+use metrics::{Counter, decimal_text};
 use net::buffer::ReceiveBuffer;
 use output::dates::java_date;
 use output::logging;
 use proto::VERSION_TEXT;
+use runtime::clock::Now;
+use status::command::FourLetterCommand;
+use status::host::{self, environment};
+use status::mntr;
+use status::report::{self, Bucket, ConnSessionStatus, ConnStatus, GlobalSessions, ServerSummary, Sessions};
+use status::roles::{Expiries, FrontendStatus, Mode, by_path, watch_totals};
+use status::status_report::StatusReport;
 use tree::acl::AclList;
 use tree::tree::{CONFIG, Tree};
 use tree::watch::WatchTotals;
@@ -27,23 +29,13 @@ use tree::watch::WatchTotals;
 use super::connection::{Conn, Phase};
 use super::inspect::status_query::StatusQuery;
 use super::{Frontend, ReaderAction};
-use crate::mailbox::messages::{ConnId, Mode};
-use crate::metrics::families::line;
-use crate::metrics::{Counter, decimal_text};
-use crate::task::clock::Now;
-use command::FourLetterCommand;
-use report::{Bucket, ConnSessionStatus, ConnStatus, GlobalSessions, ServerSummary, Sessions};
-use status::{Expiries, FrontendStatus};
-use status_report::StatusReport;
+use crate::mailbox::messages::ConnId;
 
 /// ZooKeeper's default trace mask.
 pub const TRACE_MASK_DEFAULT: i64 = 306;
 
 /// The output of a member without a leader for commands that need one.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
-
-/// The value in `envi` of a property that does not exist, as in ZooKeeper.
-const NOT_AVAILABLE: &str = "<NA>";
 
 /// Length of a command, and of `stmk` followed by its mask.
 const COMMAND_LEN: usize = 4;
@@ -309,27 +301,8 @@ fn connections(query: &StatusQuery) -> Vec<ConnStatus> {
     query.frontends.iter().flat_map(|frontend| frontend.conns.iter().cloned()).collect()
 }
 
-/// Returns the watching sessions by path, across all frontends.
-fn by_path(serve: &[FrontendStatus]) -> BTreeMap<&str, Vec<SessionId>> {
-    let mut out: BTreeMap<&str, Vec<SessionId>> = BTreeMap::new();
-    for (path, sessions) in serve.iter().flat_map(|frontend| &frontend.by_path) {
-        out.entry(path).or_default().extend(sessions);
-    }
-    out
-}
-
 fn ephemerals(tree: &Tree) -> Vec<(SessionId, Vec<String>)> {
     tree.ephemeral_owners().map(|(session, paths)| (session, paths.collect())).collect()
-}
-
-/// Returns the watch totals across all frontends. Several cores may watch the same path.
-pub fn watch_totals(serve: &[FrontendStatus]) -> WatchTotals {
-    let sum = |of: fn(&WatchTotals) -> usize| serve.iter().map(|frontend| of(&frontend.watches)).sum();
-    let paths = match serve {
-        [only] => only.watches.paths,
-        _ => by_path(serve).len(),
-    };
-    WatchTotals { connections: sum(|watches| watches.connections), paths, watches: sum(|watches| watches.watches) }
 }
 
 fn wchs(query: &StatusQuery) -> String {
@@ -359,33 +332,6 @@ fn wchp(query: &StatusQuery) -> String {
     }
     out.push('\n');
     out
-}
-
-/// Returns the entries of `envi`. There is no JVM, but tools look for its entries.
-pub fn environment() -> Vec<(&'static str, String)> {
-    let (free, max, total) = host::memory_mb();
-    let (user, home) = host::user();
-    let directory = std::env::current_dir().map_or_else(|_| NOT_AVAILABLE.to_owned(), |dir| dir.display().to_string());
-    vec![
-        ("zookeeper.version", VERSION_TEXT.to_owned()),
-        ("host.name", host::host_name()),
-        ("java.version", NOT_AVAILABLE.to_owned()),
-        ("java.vendor", NOT_AVAILABLE.to_owned()),
-        ("java.home", NOT_AVAILABLE.to_owned()),
-        ("java.class.path", NOT_AVAILABLE.to_owned()),
-        ("java.library.path", NOT_AVAILABLE.to_owned()),
-        ("java.io.tmpdir", NOT_AVAILABLE.to_owned()),
-        ("java.compiler", NOT_AVAILABLE.to_owned()),
-        ("os.name", "Linux".to_owned()),
-        ("os.arch", host::java_arch().to_owned()),
-        ("os.version", host::kernel_release()),
-        ("user.name", user),
-        ("user.home", home),
-        ("user.dir", directory),
-        ("os.memory.free", free),
-        ("os.memory.max", max),
-        ("os.memory.total", total),
-    ]
 }
 
 fn envi() -> String {

@@ -7,17 +7,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ids::Zxid;
+use metrics::{Counter, Latency, Summary};
+use process::memory;
 use proto::opcode::OpCode;
+use runtime::clock::Now;
+use status::roles::Mode;
 use tree::code::Code;
 
 use super::Frontend;
 use super::connection::Phase;
 use super::queue::{Backlog, Wait};
-use crate::mailbox::messages::{ConnId, Mode, ToFrontend};
-use crate::metrics::{Counter, Latency, Summary};
+use crate::mailbox::messages::{ConnId, ToFrontend};
 use crate::monitor;
-use crate::process::memory;
-use crate::task::clock::Now;
 
 impl Frontend {
     /// Handles messages. Returns the zxid of the last transaction applied, if any.

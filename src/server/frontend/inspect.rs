@@ -4,4 +4,3 @@ pub(crate) mod activity;
 pub mod browse;
 pub(crate) mod slow;
 pub mod status_query;
-pub mod top;

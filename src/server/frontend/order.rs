@@ -15,13 +15,13 @@ use codec::request::decoded;
 use net::buffer::ReceiveBuffer;
 use proto::opcode::OpCode;
 use proto::record::GetChildrenRequest;
+use runtime::clock::Now;
 
 use super::Frontend;
 use super::connection::Phase;
 use super::queue::Wait;
 use super::read::{listing, multi_read};
 use crate::mailbox::messages::ConnId;
-use crate::task::clock::Now;
 
 impl Frontend {
     /// Returns whether the reply to a read would take several turns with the current tree.

@@ -19,6 +19,8 @@ use proto::record::{
     ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest, GetAllChildrenNumberRequest, GetAllChildrenNumberResponse,
     GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, GetEphemeralsResponse, SyncRequest, WhoAmIResponse,
 };
+use runtime::clock::Now;
+use runtime::work;
 use tree::Data;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -28,8 +30,6 @@ use tree::watch::Watch;
 use super::Frontend;
 use super::connection::RequestContext;
 use crate::mailbox::messages::ConnId;
-use crate::task::clock::Now;
-use crate::task::work;
 use chunked_reply::Sink;
 
 /// The number of children whose names are one unit of work.

@@ -6,10 +6,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use metrics::{Counter, Latency};
 use net::buffer::ReplyFrame;
 use proto::jute::{Record as _, Writer};
 use proto::opcode::OpCode;
 use proto::record::{ErrorResponse, GetDataResponse, MultiHeader, ReplyHeader, encode_multi_end};
+use runtime::clock::Now;
 use tree::apply::OpResult;
 use tree::code::Code;
 use tree::request::CreateKind;
@@ -17,8 +19,6 @@ use tree::request::CreateKind;
 use super::Frontend;
 use super::connection::{Phase, RequestContext, op_letters};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::{Counter, Latency};
-use crate::task::clock::Now;
 
 impl Frontend {
     /// Replies with the record that `build` writes after the header, or with the error code that it returns.

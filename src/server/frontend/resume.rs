@@ -17,8 +17,12 @@ use std::sync::atomic::Ordering;
 
 use codec::request::decoded;
 use ids::Zxid;
+use metrics::Counter;
 use proto::jute::Record as _;
 use proto::record::{ConnectResponse, ProxyEnsemble, ProxyWelcome, ResumeRequest};
+use runtime::clock::Now;
+use runtime::work::{self, Slice};
+use status::roles::Mode;
 use tree::acl::perms;
 use tree::code::Code;
 
@@ -26,10 +30,7 @@ use super::connection::{PendingRewatch, RequestContext};
 use super::limits::backpressure::{PauseCause, ReadPass};
 use super::watching::{send_notification, watcher};
 use super::{Frontend, OUTBOX_HIGH_BYTES, ReaderAction};
-use crate::mailbox::messages::{ConnId, Mode};
-use crate::metrics::Counter;
-use crate::task::clock::Now;
-use crate::task::work::{self, Slice};
+use crate::mailbox::messages::ConnId;
 use replay::Replay;
 
 /// The number of transactions or changes whose comparison with a session's watches is one unit of work.

@@ -8,14 +8,15 @@
 
 use std::rc::Rc;
 
+use metrics::Counter;
+use runtime::clock::Now;
+use runtime::work::{self, Slice};
+
 use super::connection::{PendingRewatch, Phase};
 use super::limits::backpressure::{PauseCause, ReadPass};
 use super::watching::{put_event, watcher};
 use super::{Frontend, ReaderAction};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::Counter;
-use crate::task::clock::Now;
-use crate::task::work::{self, Slice};
 
 impl Frontend {
     /// Continues the connection's setWatches or resume, if it has one. Returns `Some` if its reader must stop before the

@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use config::Config;
 use ids::Millis;
-use runtime::sleep;
+use runtime::{clock, sleep};
 use rustix::time::{ClockId, clock_gettime};
 use tuning::{Machine, PlanOptions};
 
 use super::Frontend;
 use crate::executor::turn::Roles;
-use crate::task::clock;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -2,14 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use config::{Audit, Auth, Config, EnsembleSettings, Whitelist};
+use config::{Audit, Auth, Config, Whitelist};
 use ids::Millis;
-use tree::owner::OwnerRules;
+use security::auth::schemes;
+use status::roles::Mode;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
-use tree::tree::TreeOptions;
-
-use crate::mailbox::messages::Mode;
 
 /// The settings and constants of a frontend.
 pub struct FrontendSettings {
@@ -118,21 +116,5 @@ impl FrontendSettings {
             // Determined later, when it is needed.
             spares_java: false,
         }
-    }
-}
-
-/// Returns the tree's options.
-pub fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
-    let owners = OwnerRules { extended_types: ensemble.extended_types, emulate_353: ensemble.emulate_353_ttl };
-    TreeOptions { owners, digest: ensemble.digest_enabled }
-}
-
-/// Returns the settings for evaluating ACLs.
-pub fn schemes(config: &Config) -> Schemes {
-    let auth = &config.local.auth;
-    Schemes {
-        digest: auth.digest_enabled,
-        skip_acl: config.ensemble.skip_acl,
-        any_sasl_user: auth.any_sasl_user.clone(),
     }
 }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use codec::request::decoded;
 use ids::Zxid;
+use metrics::{Counter, Summary};
 use net::buffer::ReplyBuffer;
 use proto::jute::Record as _;
 use proto::opcode::OpCode;
@@ -15,6 +16,7 @@ use proto::record::{
     AddWatchRequest, CheckWatchesRequest, RemoveWatchesRequest, ReplyHeader, SetWatches, SetWatches2, WatchList,
     WatcherEvent, xid,
 };
+use runtime::work;
 use tree::code::Code;
 use tree::effects::{ChangeKind, Effects};
 use tree::watch::{Watch, WatcherId, WatcherType};
@@ -23,8 +25,6 @@ use tree::watch_fire::{EventKind, Notification, Rewatch};
 use super::connection::{PendingRewatch, RequestContext};
 use super::{Frontend, Slot, UNSENT_NOTIFICATIONS_MAX_BYTES};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::{Counter, Summary};
-use crate::task::work;
 
 /// Returns a connection's watcher id. This is its slot, which is reused only after its watches are removed.
 pub(super) fn watcher(id: ConnId) -> WatcherId {

@@ -5,8 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ids::{SessionId, Xid};
+use metrics::Counter;
 use net::buffer::Frame;
 use proto::opcode::OpCode;
+use runtime::clock::Now;
+use runtime::work;
+use status::roles::Mode;
 use tree::apply::OpResult;
 use tree::txn::TxnOp;
 
@@ -14,10 +18,7 @@ use super::connection::{HEADER_LEN, RequestContext, body_of};
 use super::queue::Wait;
 use super::reply::encode_result;
 use super::{Frontend, ReaderAction};
-use crate::mailbox::messages::{Committed, Mode, ReplyTo, ToReplica, Write};
-use crate::metrics::Counter;
-use crate::task::clock::Now;
-use crate::task::work;
+use crate::mailbox::messages::{Committed, ReplyTo, ToReplica, Write};
 
 /// The zxid interval between stored digests, and how many are stored, as in ZooKeeper.
 const DIGEST_EVERY: u64 = 128;

@@ -1,16 +1,16 @@
 //! Derives the settings of the link role from a member's configuration.
 
 use config::Membership;
+use process::error::RunError;
+use security::certificates::Certificates;
 
 use super::{ACCEPTED_MAX, Endpoint, KnownNames, LinkSettings, LinkTls};
-use crate::error::RunError;
-use crate::security::certificates::Certificates;
 
 /// Builds the settings of the link role.
 ///
 /// # Errors
 /// The certificates cannot be loaded.
-pub(crate) fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
+pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> {
     let tls = match &membership.tls {
         Some(rules) => {
             let certificates = Certificates::start(rules.stores.clone(), "members");

@@ -14,16 +14,14 @@ use std::time::Duration;
 use codec::election::encode_heartbeat;
 use futures_lite::future;
 use ids::{Epoch, Millis};
-use runtime::sleep;
+use process::signals::Stop;
+use runtime::{clock, sleep};
 
 use super::LinkSettings;
 use super::links::{FINISH_MAX, Links};
-use super::messages::{FromLink, Heartbeat, MemberPort};
+use super::messages::{FromLink, Heartbeat, HeartbeatEnds, LinkEnds, MemberPort};
 use super::stalls::{HeartbeatTiming, StallSeries};
-use crate::executor::wiring::{HeartbeatEnds, LinkEnds};
 use crate::mailbox::Inlet;
-use crate::process::signals::Stop;
-use crate::task::clock;
 
 /// The number of the heartbeat thread's first incoming connection. The link's executor never counts this far.
 const ELECTION_ACCEPTED_FIRST: u64 = 1 << 62;

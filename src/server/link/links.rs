@@ -26,20 +26,19 @@ use futures_lite::future;
 use net::buffer::{Blocks, Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
 use net::listener::Accepted;
+use output::log_throttle::LogThrottle;
+use process::signals::Stop;
 use runtime::blocking::ThreadPool;
+use runtime::notify::Notify;
 use runtime::sleep;
 
 use super::LinkSettings;
 use super::dial::{DialTarget, dial, with_handshake_timeout};
-use super::messages::{FromLink, Heartbeat, MemberPort, SocketId, ToLink};
+use super::messages::{FromLink, Heartbeat, LinkEnds, MemberPort, SocketId, ToLink};
 use super::names::{BLOCKING_CALLS_MAX, Resolver};
 use super::ports::Port;
 use super::socket::{READ_GRACE, ReadOutcome, Socket};
-use crate::executor::wiring::LinkEnds;
 use crate::mailbox::{Inlet, Outlet};
-use crate::process::signals::Stop;
-use crate::task::log_throttle::LogThrottle;
-use crate::task::notify::Notify;
 
 /// How long queued bytes may take to be sent after the replica closes a connection.
 pub const FINISH_MAX: Duration = Duration::from_secs(1);

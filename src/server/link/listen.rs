@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use net::listener::{ListenAddress, ListenOptions, Listener};
+use process::port;
+use process::signals::StopReason;
 use runtime::sleep;
 use zab::config::MemberAddress;
 
@@ -25,8 +27,6 @@ use super::Endpoint;
 use super::links::Links;
 use super::messages::MemberPort;
 use super::ports::Port;
-use crate::process::signals::StopReason;
-use crate::start::port;
 
 /// The first retry delay, which doubles up to the maximum.
 const PAUSE_FIRST: Duration = Duration::from_millis(20);

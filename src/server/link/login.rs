@@ -19,7 +19,7 @@ use config::{MemberLogin, MemberLoginMethod, MemberVerifier, Secret};
 use futures_lite::future;
 use net::conn::Connection;
 use proto::election::{Initial, split_initial};
-use runtime::sleep;
+use runtime::{clock, sleep};
 use sasl::digest_md5::{self, Exchange, MEMBERS};
 use sasl::gssapi::GssContext;
 use sasl::packet::{self, Split, Status};
@@ -28,7 +28,6 @@ use super::dial::with_handshake_timeout;
 use super::links::{Dialling, Links};
 use super::messages::{FromLink, MemberPort, SocketId};
 use super::reason;
-use crate::task::clock;
 
 /// If authentication is optional, a peer that is silent for this long is assumed not to authenticate.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

@@ -12,15 +12,17 @@
 //! Received bytes are slices of 256 KiB blocks that all connections share, and a slice keeps its whole block alive.
 //! Copy any data that is kept for long, such as a value in the tree or a queued entry.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use ids::{Epoch, Millis, Sid};
+use runtime::notify::Notify;
 use zab::config::MemberAddress;
 
 use super::stalls::HeartbeatTiming;
-use crate::mailbox::Weigh;
+use crate::mailbox::{Inlet, Outlet, Weigh};
 
 /// The maximum number of bytes per connection in flight to the replica.
 pub const UNREAD_MAX_BYTES: usize = 1 << 20;
@@ -188,4 +190,22 @@ impl Weigh for FromLink {
             _ => 0,
         }
     }
+}
+
+/// The mailboxes of the link.
+pub struct LinkEnds {
+    /// Commands from the replica.
+    pub from_replica: Inlet<ToLink>,
+    /// Connection events and received bytes for the replica.
+    pub to_replica: Outlet<FromLink>,
+    /// Notified when the mailbox to the replica has room again.
+    pub mailbox_room: Rc<Notify>,
+}
+
+/// The mailboxes that connect the link's executor to the heartbeat thread.
+pub struct HeartbeatEnds {
+    /// The replica's commands for the election port.
+    pub to_thread: Outlet<ToLink>,
+    /// The election port's events for the replica.
+    pub from_thread: Inlet<FromLink>,
 }

@@ -19,7 +19,7 @@
 //! messages   the messages between the replica and this role
 //! ```
 
-pub(crate) mod configure;
+pub mod configure;
 mod dial;
 pub mod heartbeat;
 pub mod links;
@@ -37,7 +37,7 @@ mod tls;
 use std::fmt;
 
 pub use names::KnownNames;
-pub(crate) use reason::is_unreachable;
+pub use reason::is_unreachable;
 pub use tls::LinkTls;
 
 use config::MemberLogin;

@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
+use runtime::notify::Notify;
+
 use super::messages::MemberPort;
 use super::{Endpoint, LinkSettings};
-use crate::task::notify::Notify;
 
 /// A port on which this member listens, or will listen once the replica is ready.
 pub(super) struct Port {

@@ -19,7 +19,7 @@ pub(super) const NO_SUCH_HOST: &str = "no such host name";
 
 /// Returns whether a connection attempt that failed for `reason` found nothing that listens at the address. A failure of
 /// TLS, Kerberos or the resolver does not show that.
-pub(crate) fn is_unreachable(reason: &str) -> bool {
+pub fn is_unreachable(reason: &str) -> bool {
     [REFUSED, TIMED_OUT, NO_ROUTE].contains(&reason) || reason.starts_with(NO_SUCH_HOST)
 }
 

@@ -18,10 +18,10 @@ use bytes::Bytes;
 use futures_lite::future;
 use net::buffer::Blocks;
 use net::conn::{Connection, Flushed};
+use runtime::notify::Notify;
 
 use super::messages::{SocketId, UNREAD_MAX_BYTES};
 use super::reason;
-use crate::task::notify::Notify;
 
 /// How long reading continues after a send has failed.
 pub(super) const READ_GRACE: Duration = Duration::from_secs(1);

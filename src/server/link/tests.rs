@@ -14,18 +14,16 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use config::{MemberLogin, MemberVerifier};
 use futures_lite::future;
-use runtime::Executor;
-use runtime::sleep;
+use process::signals::{Stop, StopReason};
+use runtime::notify::Notify;
+use runtime::{Executor, sleep};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::links::{FINISH_MAX, Links};
-use super::messages::{FromLink, MemberPort, SocketId, ToLink, UNREAD_MAX_BYTES};
+use super::messages::{FromLink, LinkEnds, MemberPort, SocketId, ToLink, UNREAD_MAX_BYTES};
 use super::names::KnownNames;
 use super::{Endpoint, LinkSettings};
-use crate::executor::wiring::LinkEnds;
 use crate::mailbox::{Inlet, MailboxEnds, near};
-use crate::process::signals::{Stop, StopReason};
-use crate::task::notify::Notify;
 
 /// A timeout that is long enough even on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(20);

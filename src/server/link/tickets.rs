@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::{MemberLoginMethod, MemberTicket, TicketVerifier};
-use runtime::sleep;
+use runtime::{clock, sleep};
 use sasl::gssapi::{Exchange, GssContext, GssStep, canonical};
 use sasl::packet::Status;
 
@@ -20,7 +20,6 @@ use super::dial::with_handshake_timeout;
 use super::links::Links;
 use super::login::{SaslConnection, SaslInput};
 use super::reason::HANDSHAKE_TIMED_OUT;
-use crate::task::clock;
 
 /// The interval between checks of our tickets. A check takes less than a millisecond unless a ticket has to be renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -9,12 +9,12 @@ use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
 use net::tls::{FIRST_BYTE, Session};
 use rustls::pki_types::ServerName;
+use security::certificates::Certificates;
 use tls::chain::Purpose;
 use tls::{name, verify};
 
 use super::links::Links;
 use super::reason;
-use crate::security::certificates::Certificates;
 
 /// The TLS configuration for connections between members.
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use data_dir::member_store::MemberStoreError;
 use storage::{Disk, Wait};
 use zab::config::EnsembleConfig;
 
-use super::member_store::MemberStoreError;
 use super::{LogTasks, NO_SPACE_PAUSE};
 use crate::mailbox::messages::{FromLog, ToLog};
 

@@ -22,18 +22,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::Scrub;
+use data_dir::member_store::MemberStore;
 use ids::Zxid;
+use process::shared::Shared;
+use process::shared::scrubbing::SnapshotFile;
 use runtime::blocking::{self, ThreadPool};
+use runtime::clock::Now;
+use runtime::notify::Notify;
 use runtime::sleep;
 use storage::Disk;
 use storage::record::SegmentId;
 use storage::scrub::{DurableSegment, VerifyError, verify_snapshot};
-
-use crate::executor::shared::Shared;
-use crate::executor::shared::scrubbing::SnapshotFile;
-use crate::log::member_store::MemberStore;
-use crate::task::clock::Now;
-use crate::task::notify::Notify;
 
 /// The delay between attempts to heal. An attempt costs no I/O while the log has no next segment or the tree is behind,
 /// and the replica spaces out snapshots that fail.

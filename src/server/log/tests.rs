@@ -1,6 +1,10 @@
 //! Tests of the log role on a real disk, driven through its mailbox as a member's replica does.
 
 use codec::snapshot::Encoder;
+use data_dir::recovery::data_paths::DataPaths;
+use data_dir::recovery::generation::StoreOptions;
+use data_dir::recovery::read_ahead::LoadThreads;
+use data_dir::snapshot;
 use ids::{Epoch, SessionId, Xid};
 use runtime::Executor;
 use storage::LogOptions;
@@ -9,12 +13,8 @@ use tree::txn::{Txn, TxnOp};
 use zab::message::LinkId;
 use zab::outbox::Epochs;
 
-use super::recovery::data_paths::DataPaths;
-use super::recovery::generation::StoreOptions;
-use super::recovery::read_ahead::LoadThreads;
 use super::*;
 use crate::mailbox::near;
-use crate::replica::snapshots;
 
 struct Role {
     orders: Outlet<ToLog>,
@@ -115,11 +115,11 @@ fn new_segments_are_created_in_the_adopted_generation() {
         tree.apply(&txn(zxid(9)), &mut tree::effects::Effects::without_changes());
         let head = tree.begin_snapshot();
         let mut encoder = Encoder::new(head.sessions);
-        assert!(tree.snapshot_step(1000, |item| snapshots::encode(item, &mut encoder)).done);
+        assert!(tree.snapshot_step(1000, |item| snapshot::encode(item, &mut encoder)).done);
         encoder.end();
         role.orders.post(ToLog::BeginState { zxid: zxid(9) });
         role.orders.post(ToLog::State(encoder.bytes().to_vec().into()));
-        role.orders.post(ToLog::EndState { metadata: snapshots::metadata(&head).to_vec() });
+        role.orders.post(ToLog::EndState { metadata: snapshot::metadata(&head).to_vec() });
         role.append(zxid(10));
         let epochs = Epochs { accepted: Epoch::new(1), current: Epoch::new(1), ..Epochs::default() };
         role.orders.post(ToLog::Save { epochs, adopt: true });

@@ -17,6 +17,9 @@ use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
 use proto::opcode::OpCode;
 use proto::record::{ControlCaller, ControlEnvelope, ControlReply, ControlRequest};
+use runtime::work;
+use status::command::FourLetterCommand;
+use status::roles::{Mode, RoleStatus, StatusQueryId};
 use storage::Wait;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -29,9 +32,6 @@ use zab::outbox::Epochs;
 use zab::sync::LogLookup;
 
 use super::{BATCH_LEN_MAX, BATCH_MAX_BYTES, Weigh};
-use crate::frontend::four_letter::command::FourLetterCommand;
-use crate::frontend::four_letter::status::{RoleStatus, StatusQueryId};
-use crate::task::work;
 
 /// Identifies a connection by its slot on a frontend. The generation distinguishes it from earlier users of the
 /// slot.
@@ -309,37 +309,6 @@ pub enum ToFrontend {
     End,
 }
 
-/// The server's mode, as reported by four-letter commands.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
-    /// A standalone server.
-    Standalone,
-    /// A member without a leader. It serves no clients.
-    Idle,
-    /// The leader.
-    Leader,
-    /// A follower, which votes.
-    Follower,
-    /// An observer, which does not vote.
-    Observer,
-    /// A member without a leader that serves read-only clients.
-    ReadOnly,
-}
-
-impl Mode {
-    /// Returns the name used by `srvr` and `mntr`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Mode::Standalone => "standalone",
-            Mode::Idle => "leaderelection",
-            Mode::Leader => "leader",
-            Mode::Follower => "follower",
-            Mode::Observer => "observer",
-            Mode::ReadOnly => "read-only",
-        }
-    }
-}
-
 /// From the replica to the log. Messages are executed in order, except that reads do not delay later messages.
 #[derive(Debug)]
 pub enum ToLog {
@@ -451,9 +420,6 @@ impl Entries {
         self.ends.iter().map(move |&(zxid, end)| (zxid, &self.bytes[std::mem::replace(&mut start, end)..end]))
     }
 }
-
-/// The maximum size of the entries in one response to `ToLog::Read`. A single entry may exceed it.
-pub const READ_MAX_BYTES: usize = 1 << 20;
 
 /// From the log to the replica.
 #[derive(Debug)]

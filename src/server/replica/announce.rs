@@ -8,6 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ids::Zxid;
+use metrics::{Counter, Latency, Summary};
+use process::memory;
+use runtime::clock::Now;
+use runtime::work;
 use storage::Wait;
 use tree::tree::Tree;
 use tree::txn::TxnOp;
@@ -17,11 +21,7 @@ use super::syncs::CompletedSync;
 use crate::link::messages::ToLink;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Committed, FromLog, StageTimes, ToFrontend, ToLog};
-use crate::metrics::{Counter, Latency, Summary};
 use crate::monitor;
-use crate::process::memory;
-use crate::task::clock::Now;
-use crate::task::work;
 
 /// The most transactions in one message to the frontends. It is also the limit for a turn, unless the backlog is large.
 const ANNOUNCE_TURN_MAX: usize = 128;

@@ -9,14 +9,14 @@
 use ids::{Millis, SessionId};
 use proto::jute::encode;
 use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
+use runtime::clock::Now;
+use runtime::work;
+use security::control::is_allowed;
 use tree::acl::perms;
 use tree::session::SessionState;
 
 use super::Replica;
 use crate::mailbox::messages::{ControlCall, ToFrontend};
-use crate::security::control::is_allowed;
-use crate::task::clock::Now;
-use crate::task::work;
 
 /// How long a member waits for another member's reply, in ms.
 const REPLY_TIMEOUT_MS: i64 = 3_000;

@@ -11,8 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Config, Purge};
+use data_dir::host::Host;
+use data_dir::member_list;
 use futures_channel::oneshot;
+use metrics::Summary;
 use output::cause::with_cause;
+use process::reload::Reloads;
+use process::shared::Shared;
+use process::signals::{Stop, StopReason};
+use runtime::clock::{self, Now};
+use runtime::request_channel::RequestChannel;
 use runtime::sleep;
 use tree::reaper::ReaperSweep;
 use tree::tree::Tree;
@@ -21,17 +29,9 @@ use zab::config::EnsembleConfig;
 use super::log_port::LogPort;
 use super::member::Member;
 use super::snapshots::{self, SnapshotControl, WriteError};
-use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
 use crate::frontend::settings::FrontendSettings;
-use crate::host::Host;
 use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
-use crate::member_list;
-use crate::metrics::Summary;
-use crate::process::reload::Reloads;
-use crate::process::signals::{Stop, StopReason};
-use crate::task::clock::{self, Now};
-use crate::task::request_channel::RequestChannel;
 
 /// The delay before retrying a failed snapshot. The disk may be full, so an immediate retry would not help.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);

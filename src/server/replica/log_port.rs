@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data_dir::server_log::ServerLog;
 use ids::Zxid;
+use process::shared::{LogRoom, Shared};
 use storage::Disk;
 use tree::txn::{Txn, TxnOp};
 
-use crate::executor::shared::{LogRoom, Shared};
-use crate::log::server_log::ServerLog;
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Entries, ToLog};
 use crate::monitor;

@@ -7,8 +7,6 @@ use tree::loader::{SnapshotSource, TreeLoader};
 use tree::snapshot::SnapshotItem;
 use tree::tree::{Tree, TreeOptions};
 
-use crate::replica::snapshots;
-
 /// The digest of a tree that has only the built-in nodes.
 const EMPTY_DIGEST: u64 = 0x51c6_d660;
 
@@ -126,7 +124,7 @@ fn replay_over_a_captured_snapshot_changes_nothing() {
 fn an_encoded_snapshot_loads_to_the_same_tree() {
     let mut tree = replayed();
     let mut encoder = snapshot::Encoder::new(tree.begin_snapshot().sessions);
-    let progress = tree.snapshot_step(1000, |item| snapshots::encode(item, &mut encoder));
+    let progress = tree.snapshot_step(1000, |item| data_dir::snapshot::encode(item, &mut encoder));
     assert!(progress.done);
     encoder.end();
     assert_eq!(contents(&mut loaded(encoder.bytes())), contents(&mut tree));

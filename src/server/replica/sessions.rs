@@ -5,15 +5,15 @@
 //! that has seen a lost write cannot resume its session, because it may rely on that write, for example to hold a lock.
 
 use ids::{Epoch, SessionId, Xid, Zxid};
+use metrics::Counter;
+use runtime::clock::Now;
+use runtime::work::{self, Slice};
 use tree::request::Request;
 use tree::session::SessionState;
 
 use super::member::fence::ResumeReply;
 use super::{Replica, RequestSource, Resumption, SessionOwner};
 use crate::mailbox::messages::{ClientConn, ReplyTo, ToFrontend};
-use crate::metrics::Counter;
-use crate::task::clock::Now;
-use crate::task::work::{self, Slice};
 
 /// The units of work for closing a session without ephemerals, most of it for the log message.
 const CLOSE_UNITS: u64 = 4;

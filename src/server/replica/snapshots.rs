@@ -12,19 +12,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use codec::snapshot::Encoder;
+use data_dir::snapshot::{SLICE_NODES, encode, metadata};
 use ids::Zxid;
 use output::cause::with_cause;
+use runtime::notify::Notify;
+use runtime::work;
 use storage::{Disk, SnapshotError, SnapshotWriter, Snapshots};
-use tree::snapshot::{SnapshotHead, SnapshotItem};
+use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
 
 use super::log_port::LogPort;
 use crate::mailbox::messages::ToLog;
-use crate::task::notify::Notify;
-use crate::task::work;
-
-/// The number of nodes encoded before yielding to other tasks. This takes about 50 us.
-const SLICE_NODES: usize = 128;
 
 /// The writer pauses for `PAUSE` after this many bytes, which limits it to 25 MB/s on any disk.
 ///
@@ -35,9 +33,6 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The minimal sleep between slices, which lets other tasks run and the ring be polled.
 const YIELD_TIME: Duration = Duration::from_micros(1);
-
-/// The length of the metadata after the body: zxid, digest and node count.
-pub const METADATA_LEN: usize = 24;
 
 /// The size of an encoded node without its path and data: their lengths, the ACL key and the stat.
 const NODE_LEN: u64 = 4 + 4 + 8 + 60;
@@ -161,55 +156,6 @@ impl Drop for SnapshotGuard<'_> {
     }
 }
 
-/// Encodes an item of a snapshot.
-pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
-    match item {
-        SnapshotItem::Session { id, timeout_ms } => encoder.session(id, timeout_ms),
-        SnapshotItem::Acl { key, list } => encoder.acl(key, list),
-        SnapshotItem::Node { path, data, acl_key, stat } => {
-            let path = if path == tree::path::ROOT { "" } else { path };
-            encoder.node(path, data.as_ref().map(|data| data.as_slice()), acl_key, &stat);
-        }
-    }
-}
-
-/// Encodes a tree as a snapshot body, for callers that have exclusive access to the tree.
-pub struct SnapshotBody<'t> {
-    tree: &'t mut Tree,
-    encoder: Encoder,
-    /// Whether the encoder's bytes have already been returned.
-    is_given: bool,
-    is_done: bool,
-}
-
-impl SnapshotBody<'_> {
-    /// Starts a snapshot of `tree`.
-    ///
-    /// # Panics
-    /// If another snapshot of the tree is in progress.
-    pub fn begin(tree: &mut Tree) -> (SnapshotHead, SnapshotBody<'_>) {
-        let head = tree.begin_snapshot();
-        (head, SnapshotBody { tree, encoder: Encoder::new(head.sessions), is_given: false, is_done: false })
-    }
-
-    /// Returns the next slice of the body, or `None` at the end.
-    pub fn next_slice(&mut self) -> Option<&[u8]> {
-        if self.is_done {
-            return None;
-        }
-        if self.is_given {
-            self.encoder.clear();
-        }
-        let encoder = &mut self.encoder;
-        self.is_done = self.tree.snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, encoder)).done;
-        if self.is_done {
-            self.encoder.end();
-        }
-        self.is_given = true;
-        Some(self.encoder.bytes())
-    }
-}
-
 /// Writes a snapshot of the current state of `tree`, yielding to other tasks as it goes. Returns its header, or `None`
 /// if it was abandoned.
 ///
@@ -288,20 +234,4 @@ pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, log: &LogPort) {
         Ok(None) => {}
         Err(error) => tracing::warn!("cannot purge snapshots: {error}"),
     }
-}
-
-/// Encodes the metadata that follows the body.
-pub fn metadata(head: &SnapshotHead) -> [u8; METADATA_LEN] {
-    let mut metadata = [0; METADATA_LEN];
-    metadata[..8].copy_from_slice(&head.zxid.to_u64().to_be_bytes());
-    metadata[8..16].copy_from_slice(&head.digest.to_be_bytes());
-    metadata[16..].copy_from_slice(&(head.nodes as u64).to_be_bytes());
-    metadata
-}
-
-/// Returns the digest and the node count from a snapshot's metadata.
-pub fn parse_metadata(metadata: &[u8]) -> Option<(u64, usize)> {
-    let digest = u64::from_be_bytes(metadata.get(8..16)?.try_into().ok()?);
-    let nodes = u64::from_be_bytes(metadata.get(16..24)?.try_into().ok()?);
-    Some((digest, usize::try_from(nodes).unwrap_or(0)))
 }

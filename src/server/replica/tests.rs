@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
+use data_dir::server_log::ServerLog;
 use proto::opcode::OpCode;
 use runtime::Executor;
 use storage::{Log, LogOptions, OsDisk};
 use tree::tree::TreeOptions;
 
 use super::*;
-use crate::log::server_log::ServerLog;
 use crate::mailbox::messages::{ConnId, Write};
 use crate::mailbox::{Inlet, near};
 

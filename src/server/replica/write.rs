@@ -3,20 +3,21 @@
 //! The functions are in the order in which a write passes them. A standalone server appends the transaction to its log.
 //! A leader proposes it to the ensemble. Once it is committed, the path continues in `announce.rs`.
 
-use super::{Replica, RequestSource};
-use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend, ToReplica, Write};
-use crate::metrics::{Counter, Latency};
-use crate::task::clock::Now;
-use crate::task::work;
 use ids::Zxid;
+use metrics::{Counter, Latency};
 use proto::error::DecodeError;
 use proto::opcode::OpCode;
 use proto::record as wire;
+use runtime::clock::Now;
+use runtime::work;
 use tree::code::Code;
 use tree::prep::PrepContext;
 use tree::request::Request;
 use tree::session::SessionState;
 use tree::txn::TxnOp;
+
+use super::{Replica, RequestSource};
+use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend, ToReplica, Write};
 
 impl Replica {
     /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].

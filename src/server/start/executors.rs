@@ -2,18 +2,18 @@
 
 use std::rc::Rc;
 
+use data_dir::host::Host;
 use futures_channel::oneshot;
 use output::cause::with_cause;
+use process::dump::ThreadDump;
+use process::error::RunError;
+use process::signals::Stop;
 use runtime::{Driver, Executor, ExecutorThread};
 use tuning::Plan;
 
-use super::dump::ThreadDump;
-use crate::error::RunError;
 use crate::executor::wiring::{self, Wiring};
 use crate::executor::{ExecutorContext, run_executor};
-use crate::host::Host;
 use crate::link::{LinkSettings, heartbeat};
-use crate::process::signals::Stop;
 
 /// Starts each executor of the plan on its own thread, and the heartbeat thread of a member. Returns when all have ended.
 ///

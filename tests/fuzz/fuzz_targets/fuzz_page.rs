@@ -2,9 +2,9 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
+use admin::fuzz_page;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
-use server::admin::fuzz_page;
 
 fuzz_target!(|bytes: &[u8]| budget::run(budget::TEXT, bytes, fuzz_page));
 

@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use config::{Config, Define};
-use server::host::FixedLimits;
-use server::log::recovery::read_ahead::LoadThreads;
+use data_dir::host::FixedLimits;
+use data_dir::recovery::read_ahead::LoadThreads;
 use server::replica::member::ROLL_OVER_AT;
 use support::random::Random;
 use tuning::{Plan, PlanOptions};

@@ -4,7 +4,7 @@
 //! which the [program](super::program) passes to the world at the end of the event.
 //!
 //! Invariant: time passes only between events, or through work. Each thread sees the time at which its step began, plus
-//! the cost of the [work](server::task::work) that it has counted since.
+//! the cost of the [work](runtime::work) that it has counted since.
 
 pub mod sockets;
 pub mod threads;
@@ -18,9 +18,9 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
 use config::ClientPort;
+use data_dir::host::{FixedLimits, Host};
 use runtime::environment::{self, Environment, MainFuture, SimulatedListener, SimulatedStream};
-use server::host::{FixedLimits, Host};
-use server::task::work::Slice;
+use runtime::work::Slice;
 use support::random::Random;
 use zab::config::EnsembleConfig;
 

@@ -9,14 +9,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use runtime::clock::Now;
+use runtime::work::SLICE_UNITS;
 use server::executor::turn::Roles;
 use server::executor::turn::inspector::Inspector;
-use server::mailbox::messages::{ConnId, Mode, ReplyTo, ToFrontend, ToLog, ToReplica};
+use server::mailbox::messages::{ConnId, ReplyTo, ToFrontend, ToLog, ToReplica};
 use server::monitor::Monitor;
 use server::replica::Replica;
 use server::replica::member::Member;
-use server::task::clock::Now;
-use server::task::work::SLICE_UNITS;
+use status::roles::Mode;
 use tree::tree::Tree;
 use tree::txn::Txn;
 use zab::outbox::Epochs;

@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use data_dir::recovery::data_paths::DataPaths;
 use ids::Sid;
-use server::log::recovery::data_paths::DataPaths;
 use server::replica::member::Member;
 use storage::Disk as _;
 use storage::mem::block_on;

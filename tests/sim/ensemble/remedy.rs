@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::Config;
+use data_dir::host::Host as _;
+use data_dir::offline::import;
+use data_dir::recovery::data_paths::DataPaths;
 use output::cause::with_cause;
-use server::error::RunError;
-use server::host::Host as _;
-use server::log::recovery::data_paths::DataPaths;
-use server::log::recovery::import;
-use server::recover::{Decision, recover};
+use process::error::RunError;
+use recover::{Decision, recover};
 use storage::Disk as _;
 use tree::tree::Tree;
 
@@ -66,7 +66,7 @@ pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
 
 async fn recover_survivor(config: &Config) -> Result<ids::Zxid, RunError> {
     let mut last = ids::Zxid::ZERO;
-    let accept = |plan: &server::recover::Plan| {
+    let accept = |plan: &recover::Plan| {
         last = plan.last;
         Decision::Proceed
     };

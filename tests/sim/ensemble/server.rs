@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use config::Config;
+use data_dir::host::Host as _;
+use data_dir::recovery::data_paths::DataPaths;
 use output::cause::with_cause;
+use process::dump::ThreadDump;
+use process::signals::{Stop, StopReason};
 use server::executor::ExecutorContext;
-use server::host::Host as _;
-use server::log::recovery::data_paths::DataPaths;
-use server::process::signals::{Stop, StopReason};
-use server::start::dump::ThreadDump;
 use server::start::run_executors;
 use storage::Disk as _;
 use tree::tree::Tree;

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use server::log::recovery::epochs::EpochRecord;
+use data_dir::recovery::epochs::EpochRecord;
 use storage::MemDisk;
 use support::random::Random;
 

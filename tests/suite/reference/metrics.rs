@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use ids::Sid;
+use metrics::Metrics;
+use metrics::catalog::{self, Gauge};
+use metrics::families::{Family, Value, families};
 use regex::Regex;
-use server::frontend::four_letter::host::process;
-use server::metrics::Metrics;
-use server::metrics::catalog::{self, Gauge};
-use server::metrics::families::{Family, Value, families};
+use status::host::process;
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter::ask;
 

@@ -1,7 +1,7 @@
 //! Generates docs/reference/settings.md from the table of keys.
 
 use config::listing::{KeySupport, KnownSetting, Scope, topics};
-use server::process::reload::is_reloaded;
+use process::reload::is_reloaded;
 
 use super::{check_page, code, table};
 

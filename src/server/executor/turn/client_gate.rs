@@ -20,8 +20,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use futures_lite::future;
-
-use crate::task::notify::Notify;
+use runtime::notify::Notify;
 
 /// The time after which client tasks wait for the next poll. It is a small part of the heartbeat interval, and long
 /// enough for hundreds of ordinary turns to share one sync and one send to the other members.

@@ -6,8 +6,8 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use crate::metrics::{Metrics, Summary};
-use crate::task::work::{SLICE_UNITS, Slice};
+use metrics::{Metrics, Summary};
+use runtime::work::{SLICE_UNITS, Slice};
 
 /// Shorter turns are not recorded, unless they did a whole slice of work. This keeps ordinary requests cheap.
 const RECORDED_MIN: Duration = Duration::from_millis(1);

@@ -11,15 +11,15 @@ use config::Audit;
 use ids::SessionId;
 use proto::opcode::OpCode;
 use proto::record as wire;
+use security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
+use status::report::java_address;
 use tree::acl::{Identity, letters};
 use tree::apply::OpResult;
 use tree::request::{CreateKind, Request};
 use tree::txn::{Txn, TxnOp};
 
-use super::java_address;
 use crate::frontend::Frontend;
 use crate::mailbox::messages::{ConnId, ReplyTo};
-use crate::security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
 
 /// A write whose outcome is not known yet.
 #[derive(Debug)]

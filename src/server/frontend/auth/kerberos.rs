@@ -10,8 +10,8 @@ use config::kerberos::principal::PrincipalMapping;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use runtime::blocking::ThreadPool;
 use sasl::gssapi::{Exchange, GssStep};
+use security::login::{SaslState, SaslStep};
 
-use super::login::{SaslState, SaslStep};
 use crate::frontend::connection::RequestContext;
 use crate::frontend::{Frontend, ReaderAction};
 

@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use proto::jute::decode;
 use proto::record::{ReplyHeader, SaslRequest, SaslResponse};
+use security::login::{SaslStep, identities};
 use tree::code::Code;
 
 use super::kerberos::VerifyRequest;
-use super::login::{SaslStep, identities};
 use crate::frontend::connection::RequestContext;
 use crate::frontend::{Frontend, ReaderAction};
 

@@ -12,8 +12,7 @@ use std::rc::Rc;
 
 use net::buffer::ReplyBuffer;
 use net::conn::Flushed;
-
-use crate::task::notify::Notify;
+use runtime::notify::Notify;
 
 /// The sending side of a client connection.
 pub trait ClientLink {

@@ -10,17 +10,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ids::{SessionId, Zxid};
+use metrics::Counter;
 use proto::jute::{decode, encode};
 use proto::opcode::OpCode;
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyMove};
+use runtime::clock::Now;
+use status::roles::Mode;
 use tree::session::{is_password, password};
 
 use super::{Phase, RequestContext};
 use crate::frontend::queue::{Entry, Wait};
 use crate::frontend::{Frontend, ReaderAction};
-use crate::mailbox::messages::{ConnId, Mode, ToReplica};
-use crate::metrics::Counter;
-use crate::task::clock::Now;
+use crate::mailbox::messages::{ConnId, ToReplica};
 
 impl Frontend {
     pub(crate) fn handshake(&mut self, id: ConnId, frame: &[u8], now: Now) -> Option<ReaderAction> {

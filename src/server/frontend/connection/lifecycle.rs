@@ -6,18 +6,19 @@ use std::rc::Rc;
 
 use config::Config;
 use ids::SessionId;
+use metrics::Counter;
+use process::shared::{ConnectionLimits, LimitReached};
+use runtime::clock::{self, Now};
+use runtime::notify::Notify;
+use runtime::work::{self, Slice};
+use security::audit;
+use status::roles::Mode;
 
 use super::client_link::ClientLink;
 use super::{Conn, Phase};
-use crate::executor::shared::{ConnectionLimits, LimitReached};
 use crate::frontend::queue::{Queue, Wait};
 use crate::frontend::{Frontend, Slot, watching};
-use crate::mailbox::messages::{ConnId, Mode, ToReplica};
-use crate::metrics::Counter;
-use crate::security::audit;
-use crate::task::clock::{self, Now};
-use crate::task::notify::Notify;
-use crate::task::work::{self, Slice};
+use crate::mailbox::messages::{ConnId, ToReplica};
 
 impl Frontend {
     /// Registers a new connection. Returns `None` if a limit is reached, in which case the caller must close it.
@@ -38,8 +39,7 @@ impl Frontend {
         let place = &mut self.slots[slot as usize];
         assert!(place.conn.is_none(), "a free slot is empty");
         let id = ConnId { slot, generation: place.generation };
-        let conn =
-            Conn::new(id, link, Queue::new(&self.waiting), &crate::frontend::auth::java_address(address), now.wall);
+        let conn = Conn::new(id, link, Queue::new(&self.waiting), &status::report::java_address(address), now.wall);
         let resume = Rc::clone(&conn.resume);
         place.conn = Some(conn);
         Some((id, resume))

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::LocalSettings;
+use metrics::Counter;
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
 use proto::proxy_protocol::{Header, HeaderError};
+use runtime::clock;
 
 use super::ProxySender;
 use super::incoming::PortTlsMode;
 use crate::frontend::Frontend;
 use crate::mailbox::messages::ConnId;
-use crate::metrics::Counter;
-use crate::task::clock;
 
 /// The longest header, in bytes. HAProxy's limit is the same by default, and the longest subject takes half of it.
 const HEADER_LEN_MAX: usize = 16 * 1024;

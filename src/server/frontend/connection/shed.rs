@@ -6,15 +6,15 @@
 use std::rc::Rc;
 
 use ids::SessionId;
+use metrics::Counter;
+use process::shared::shedding::{Admission, Group, ShedOrder, ShedOutcome};
+use runtime::clock::Now;
+use runtime::work::{self, Slice};
 
 use super::{Conn, Phase};
-use crate::executor::shared::shedding::{Admission, Group, ShedOrder, ShedOutcome};
 use crate::executor::turn::Roles;
 use crate::frontend::Frontend;
 use crate::mailbox::messages::ConnId;
-use crate::metrics::Counter;
-use crate::task::clock::Now;
-use crate::task::work::{self, Slice};
 
 /// ClickHouse reads this znode, below its chroot, at the start of each session. It never resumes a session.
 const CLICKHOUSE_FIRST_READ: &str = "/keeper/feature_flags";

@@ -25,31 +25,32 @@ use ids::Millis;
 use net::buffer::{Pool, ReceiveBuffer, ReplyBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed};
 use net::listener::{ListenAddress, ListenOptions, Listener};
+use process::channels::{NodeQuery, NodeView};
+use process::error::RunError;
+use process::memory;
+use process::reload::Reloads;
+use process::shared::Shared;
 use proto::proxy_protocol::Header;
 use runtime::blocking::ThreadPool;
+use runtime::clock::Now;
+use runtime::notify::Notify;
+use runtime::request_channel::RequestChannel;
 use runtime::sleep;
+use status::command::FourLetterCommand;
+use status::status_report::StatusReport;
 use tree::code::Code;
 
 use super::client_link::ClientLink;
 use super::incoming::{IncomingConnection, PortTlsMode};
 use super::proxy_port::{self, HeaderReader};
 use super::tls::ClientTlsAcceptor;
-use crate::error::RunError;
-use crate::executor::shared::Shared;
 use crate::executor::turn::Roles;
 use crate::frontend::ReaderAction;
-use crate::frontend::four_letter::command::FourLetterCommand;
-use crate::frontend::four_letter::status_report::StatusReport;
-use crate::frontend::inspect::browse::{NodeQuery, NodeView, browse};
+use crate::frontend::inspect::browse::browse;
 use crate::frontend::inspect::status_query::STATUS_QUERY_TIMEOUT;
 use crate::frontend::limits::budget::CHECK_INTERVAL;
 use crate::mailbox::messages::ConnId;
 use crate::mailbox::{Inlet, Outlet};
-use crate::process::memory;
-use crate::process::reload::Reloads;
-use crate::task::clock::Now;
-use crate::task::notify::Notify;
-use crate::task::request_channel::RequestChannel;
 
 /// How long a client has to read its last reply and close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -254,7 +255,7 @@ impl Connections {
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         loop {
             sleep(timeout).await;
-            let now = crate::task::clock::monotonic().to_i64();
+            let now = runtime::clock::monotonic().to_i64();
             loop {
                 let due =
                     self.handshaking.borrow().front().is_some_and(|(since, _)| since.to_i64() + timeout_ms <= now);

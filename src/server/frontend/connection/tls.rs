@@ -6,20 +6,20 @@
 use std::io;
 
 use config::ClientTls;
+use metrics::Counter;
 use net::buffer::ReceiveBuffer;
 use net::conn::{Connection, Handshakes};
 use net::tls::{FIRST_BYTE, Session};
+use process::shared::Shared;
+use runtime::clock;
 use rustls::pki_types::CertificateDer;
+use security::certificates::Certificates;
 use tls::{name, verify};
 use tree::acl::Identity;
 
 use super::incoming::PortTlsMode;
-use crate::executor::shared::Shared;
 use crate::frontend::Frontend;
 use crate::mailbox::messages::ConnId;
-use crate::metrics::Counter;
-use crate::security::certificates::Certificates;
-use crate::task::clock;
 
 /// Why a connection was rejected during the TLS handshake.
 #[derive(Debug)]

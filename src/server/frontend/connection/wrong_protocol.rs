@@ -6,11 +6,11 @@
 use std::time::{Duration, Instant};
 
 use proto::frame::FrameError;
+use runtime::clock::Now;
 
 use super::Phase;
 use crate::frontend::Frontend;
 use crate::mailbox::messages::ConnId;
-use crate::task::clock::Now;
 
 /// Minimum time between two warnings about the same protocol.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);

@@ -9,20 +9,19 @@ use std::slice;
 use ids::SessionId;
 use proto::jute::{decode, encode};
 use proto::record::{ControlCaller, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
+use runtime::clock::Now;
+use security::audit::{AuditEvent, AuditOutcome};
+use security::control::{identities, is_allowed};
+use status::report::{self, ConnStatus, java_address};
 use tree::acl::perms;
 use tree::code::Code;
 
 use crate::frontend::Frontend;
 use crate::frontend::auth::audit::user_names;
-use crate::frontend::auth::java_address;
 use crate::frontend::connection::{Conn, RequestContext};
-use crate::frontend::four_letter::report::{self, ConnStatus};
 use crate::frontend::inspect::status_query::StatusQuery;
 use crate::frontend::queue::Wait;
 use crate::mailbox::messages::{ControlCall, ToReplica};
-use crate::security::audit::{AuditEvent, AuditOutcome};
-use crate::security::control::{identities, is_allowed};
-use crate::task::clock::Now;
 
 /// The limit for the lists in a reply, in bytes: about 400 connections. `jute.maxbuffer` applies if it is lower, because
 /// a reply must fit into a packet between members.

@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use config::Membership;
+use status::host;
+use status::roles::Mode;
 use tree::tree::CONFIG;
 
-use super::host;
 use crate::frontend::Frontend;
-use crate::mailbox::messages::Mode;
 
 impl Frontend {
     pub(crate) fn conf(&self) -> String {

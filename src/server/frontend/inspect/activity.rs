@@ -1,7 +1,8 @@
 //! A one-line description of a frontend's state, for the thread dump.
 
+use runtime::clock::Now;
+
 use crate::frontend::Frontend;
-use crate::task::clock::Now;
 
 impl Frontend {
     /// Describes the connections, the queued requests and the last reply.

@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use futures_channel::oneshot::Sender;
-use tree::acl::{Acl, Identity};
+use process::channels::{NodeQuery, NodeView};
+use runtime::clock::Now;
 use tree::code::Code;
 use tree::listing::ListingId;
 use tree::stat::Stat;
 
 use crate::executor::turn::Roles;
 use crate::frontend::Frontend;
-use crate::task::clock::Now;
 
 /// Maximum bytes of data returned.
 pub const DATA_LEN_MAX: usize = 64 * 1024;
@@ -26,34 +26,6 @@ pub const DATA_LEN_MAX: usize = 64 * 1024;
 pub const CHILDREN_MAX: usize = 200;
 /// Names scanned before other tasks get to run. See `listing`.
 const SLICE_NAMES: usize = 512;
-
-/// A request to view a node.
-#[derive(Clone, Debug)]
-pub struct NodeQuery {
-    /// The node's path.
-    pub path: Box<str>,
-    /// The caller's identities.
-    pub identities: Vec<Identity>,
-    /// List only children that sort after this name.
-    pub after: Box<str>,
-    /// List only children whose name contains this string.
-    pub part: Box<str>,
-}
-
-/// A node as the web page displays it.
-#[derive(Clone, Debug)]
-pub struct NodeView {
-    /// The node's Stat.
-    pub stat: Stat,
-    /// The beginning of its data, or `None` for null.
-    pub data: Option<Vec<u8>>,
-    /// The node's ACL, as `getAcl` returns it.
-    pub acl: Vec<Acl>,
-    /// The first matching children, sorted by name. The Stat is `None` if the caller may not read the child.
-    pub children: Vec<(Box<str>, Option<Stat>)>,
-    /// Whether more matching children follow.
-    pub has_more: bool,
-}
 
 /// Collects the first matching names in sorted order, from any number of children.
 struct FirstNames<'w> {

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use codec::request::peek_path;
 use proto::opcode::OpCode;
+use runtime::clock::Now;
 
 use crate::frontend::Frontend;
 use crate::frontend::connection::{RequestContext, op_letters};
 use crate::mailbox::messages::{Committed, StageTimes};
-use crate::task::clock::Now;
 
 const LINES_MAX: u32 = 5;
 const SECOND: Duration = Duration::from_secs(1);

@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 use ids::SessionId;
+use metrics::Metrics;
 use proto::record::{ControlEnvelope, ControlReply};
+use runtime::clock::Now;
+use status::command::FourLetterCommand;
+use status::roles::{FrontendStatus, ReplicaStatus, RoleStatus, StatusQueryId};
+use status::status_report::StatusReport;
 
 use crate::frontend::Frontend;
 use crate::frontend::connection::Phase;
-use crate::frontend::four_letter::command::FourLetterCommand;
-use crate::frontend::four_letter::status::{FrontendStatus, ReplicaStatus, RoleStatus, StatusQueryId};
-use crate::frontend::four_letter::status_report::StatusReport;
 use crate::mailbox::messages::{ConnId, ToReplica};
-use crate::metrics::Metrics;
-use crate::task::clock::Now;
 
 /// How long a query waits for an unresponsive core. A frontend should never need even 1% of this.
 pub const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,13 +11,13 @@
 use std::collections::BTreeMap;
 
 use ids::SessionId;
+use metrics::Counter;
 use net::buffer::ReceiveBuffer;
 use proto::opcode::OpCode;
+use runtime::clock::Now;
 
 use crate::frontend::{Frontend, ReaderAction};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::Counter;
-use crate::task::clock::Now;
 
 /// Why reading from a connection is paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

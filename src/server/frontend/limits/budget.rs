@@ -13,15 +13,15 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use metrics::Counter;
 use net::buffer::{BLOCK_BYTES, ReceiveBuffer};
+use runtime::clock::Now;
 
 use super::backpressure::{PauseCause, ReadPass};
 use crate::frontend::connection::{Conn, Phase, Progress};
 use crate::frontend::queue::Wait;
 use crate::frontend::{Frontend, ReaderAction};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::Counter;
-use crate::task::clock::Now;
 
 /// The memory that a connection may always use: enough for requests and replies of ordinary size.
 const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;

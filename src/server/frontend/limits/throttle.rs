@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 
 use config::{ConnectionThrottle, LocalSessions};
 use ids::Millis;
+use metrics::{Counter, Latency, Summary};
 use proto::opcode::OpCode;
+use runtime::clock::Now;
 use tree::code::Code;
 use tree::prep_eager::eager_check;
 
@@ -20,8 +22,6 @@ use crate::frontend::connection::RequestContext;
 use crate::frontend::queue::Wait;
 use crate::frontend::{Frontend, ReaderAction};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::{Counter, Latency, Summary};
-use crate::task::clock::Now;
 
 /// The kind of session that a handshake requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,6 +13,8 @@ use codec::request::decoded;
 use proto::jute::Record as _;
 use proto::opcode::OpCode;
 use proto::record::{GetChildrenRequest, ReplyHeader};
+use runtime::clock::Now;
+use runtime::work::{self, Slice};
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::node_ref::NodeRef;
@@ -24,8 +26,6 @@ use crate::frontend::Frontend;
 use crate::frontend::connection::RequestContext;
 use crate::frontend::queue::Wait;
 use crate::mailbox::messages::ConnId;
-use crate::task::clock::Now;
-use crate::task::work::{self, Slice};
 
 /// Lists with at least this many children are written in slices. Shorter ones take a few tens of microseconds.
 const CHILDREN_MIN: usize = 1024;

@@ -15,10 +15,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ids::Zxid;
+use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
 use proto::jute::{Reader, Record as _};
 use proto::opcode::OpCode;
 use proto::record::{ErrorResponse, MultiHeader, MultiReadOp, ReplyHeader, encode_multi_end};
+use runtime::clock::Now;
+use runtime::work::slice_len;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::node_ref::NodeRef;
@@ -32,9 +35,6 @@ use crate::frontend::Frontend;
 use crate::frontend::connection::RequestContext;
 use crate::frontend::queue::{Entry, Wait};
 use crate::mailbox::messages::ConnId;
-use crate::metrics::namespaces::Namespaces;
-use crate::task::clock::Now;
-use crate::task::work::slice_len;
 
 /// Replies larger than this are rejected. A 1 MiB request could otherwise ask for gigabytes.
 const ANSWER_MAX_BYTES: usize = 64 << 20;

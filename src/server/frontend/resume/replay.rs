@@ -7,11 +7,10 @@ use std::collections::HashSet;
 
 use ids::Zxid;
 use proto::record::{ReplyHeader, ResumeRequest};
+use runtime::work;
 use tree::code::Code;
 use tree::tree::Tree;
 use tree::watch::Watch;
-
-use crate::task::work;
 
 /// The maximum number of writes that one resume can ask about: 16 times as many as a connection can have queued.
 pub(crate) const WRITES_MAX: usize = 65_536;

@@ -6,11 +6,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use process::shared::scrubbing::{Scrubbing, SnapshotFile};
 use runtime::blocking::ThreadPool;
 use storage::Disk;
 use storage::scrub::verify_snapshot;
-
-use crate::executor::shared::scrubbing::{Scrubbing, SnapshotFile};
 
 /// The name of a snapshot that was set aside. Each replaces the one before, which bounds their space.
 const SET_ASIDE_NAME: &str = "damaged-snapshot";

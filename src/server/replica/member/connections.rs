@@ -17,15 +17,15 @@ use bytes::{Bytes, BytesMut};
 use codec::quorum::{self, Direction, PeerPacket};
 use ids::{Millis, Sid};
 use output::cause::with_cause;
+use output::log_throttle::LogThrottle;
 use proto::quorum::payload::Capabilities;
 use proto::quorum::{Decoder, Limits};
+use runtime::work::{self, Slice};
 use zab::message::LinkId;
 
 use crate::link::messages::{FromLink, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
-use crate::task::log_throttle::LogThrottle;
-use crate::task::work::{self, Slice};
 
 /// Payloads of at least this size are sent without copying.
 const SHARED_LEN_MIN: usize = 8 * 1024;

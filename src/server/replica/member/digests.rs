@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use codec::quorum::PeerPacket;
 use ids::{Millis, Sid};
 use proto::quorum::payload::Capabilities;
+use runtime::clock::Now;
 use tree::digest::DigestCheck;
 use zab::message::LinkId;
 use zab::outbox::ServingState;
@@ -25,7 +26,6 @@ use super::Member;
 use crate::mailbox::messages::ToLog;
 use crate::replica::Replica;
 use crate::replica::snapshots::WriteError;
-use crate::task::clock::Now;
 
 /// How long a poll collects reports, and the interval at which a learner repeats its report.
 const POLL_MS: i64 = 1000;

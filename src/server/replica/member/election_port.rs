@@ -17,6 +17,7 @@ use codec::election::{encode_introduction, encode_notification, to_heartbeat, to
 use ids::{Millis, Sid};
 use proto::election::{Initial, InitialMessage, decode_notification, split_initial};
 use proto::frame::{self, Split};
+use runtime::clock::Now;
 use zab::config::EnsembleConfig;
 use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::vote::{Notification, PeerState};
@@ -24,7 +25,6 @@ use zab::vote::{Notification, PeerState};
 use super::connections::UNIDENTIFIED_MAX;
 use crate::link::messages::{MemberPort, SocketId, ToLink};
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 /// The logged reason if a port keeps accepting connections and closing them.
 pub(super) const HANGS_UP: &str =

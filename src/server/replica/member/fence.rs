@@ -18,6 +18,7 @@ use std::collections::VecDeque;
 
 use codec::quorum::PeerPacket;
 use ids::{SessionId, Sid, Xid, Zxid};
+use runtime::clock::Now;
 use tree::code::Code;
 use tree::request::Request;
 use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
@@ -25,7 +26,6 @@ use zab::message::LinkId;
 
 use crate::mailbox::messages::ClientConn;
 use crate::replica::{Replica, RequestSource, Resumption, SessionOwner};
-use crate::task::clock::Now;
 
 /// The leader's replies to clients that resume a session.
 #[derive(Debug, Default)]

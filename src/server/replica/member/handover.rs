@@ -11,11 +11,11 @@
 
 use codec::quorum::PeerPacket;
 use ids::SessionId;
+use runtime::clock::Now;
 use zab::message::LinkId;
 use zab::outbox::ServingState;
 
 use crate::replica::{Replica, SessionOwner};
-use crate::task::clock::Now;
 
 /// The most sessions claimed in one packet. At 12 bytes each, this stays far below the default packet limit.
 const CLAIMS_PER_PACKET: usize = 4096;

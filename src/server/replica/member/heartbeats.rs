@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use ids::{Epoch, Millis, Sid};
+use runtime::clock::Now;
 use zab::message::LinkId;
 use zab::outbox::ServingState;
 use zab::settings::ZabLimits;
@@ -18,7 +19,6 @@ use zab::settings::ZabLimits;
 use crate::link::messages::{Heartbeat, Pulse, SocketId, ToLink};
 use crate::link::stalls::{ExpiryDelay, HeartbeatTiming, Stalled};
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 /// A member's heartbeat, and the times of its ticks on the monotonic clock.
 pub(super) struct Heartbeats {

@@ -15,6 +15,7 @@
 
 use codec::quorum::{Direction, PeerPacket};
 use ids::{Millis, Sid};
+use runtime::clock::Now;
 use zab::message::{LinkId, Packet};
 use zab::outbox::{CloseReason, ServingState};
 
@@ -22,7 +23,6 @@ use super::connections::UNIDENTIFIED_MAX;
 use super::election_port::{ElectionConnection, HANGS_UP};
 use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::replica::{Replica, Resumption};
-use crate::task::clock::Now;
 
 /// How long a peer on the quorum port may take to identify itself, in ms. Also the timeout for completing a message on
 /// the election port, except the initial one, which uses `quorumCnxnTimeoutMs`. All these messages are short.

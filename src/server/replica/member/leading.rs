@@ -7,9 +7,11 @@
 
 use codec::quorum::ForwardedRequest;
 use ids::{Millis, SessionId, Sid};
+use metrics::Counter;
 use proto::error::DecodeError;
 use proto::opcode::OpCode;
 use proto::record as wire;
+use runtime::clock::Now;
 use tree::code::Code;
 use tree::java::crashes_java;
 use tree::request::Request;
@@ -18,9 +20,7 @@ use zab::message::LinkId;
 
 use super::Member;
 use super::fence::ResumeReply;
-use crate::metrics::Counter;
 use crate::replica::{Replica, RequestSource, Resumption, SessionOwner};
-use crate::task::clock::Now;
 
 /// The minimum interval between warnings about writes rejected to protect Java members, in ms.
 const JAVA_WARNING_INTERVAL_MS: i64 = 60_000;

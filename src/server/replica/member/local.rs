@@ -14,16 +14,16 @@ use std::collections::{HashSet, VecDeque};
 
 use config::LocalSessions;
 use ids::{Millis, SessionId, Sid};
+use metrics::Counter;
 use proto::opcode::OpCode;
 use proto::record as wire;
+use runtime::clock::Now;
 use tree::code::Code;
 use tree::request::Request;
 use tree::session::{SessionState, SessionTracker};
 
 use crate::mailbox::messages::{ReplyTo, ToFrontend, ToReplica, Write};
-use crate::metrics::Counter;
 use crate::replica::{Replica, RequestSource, Resumption, SessionOwner};
-use crate::task::clock::Now;
 
 /// How long a leader remembers a closed global session, in ms. A lagging learner may still forward its writes, which
 /// must not be mistaken for those of a local session.

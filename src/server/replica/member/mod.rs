@@ -42,6 +42,10 @@ use codec::members::read_config;
 use codec::quorum::PeerPacket;
 use config::LocalSessions;
 use ids::{Epoch, Millis, Sid, Zxid};
+use process::shared::{LogRoom, Shared};
+use process::signals::{Stop, StopReason};
+use runtime::clock::Now;
+use status::roles::Mode;
 use zab::config::{EnsembleConfig, MemberSpec};
 use zab::election::ElectionSettings;
 use zab::election_conns::ElectionConnManager;
@@ -53,16 +57,12 @@ use zab::peer::{Peer, PeerInit};
 use zab::settings::ZabLimits;
 
 use super::Replica;
-use crate::executor::shared::{LogRoom, Shared};
 use crate::link::messages::{SocketId, ToLink};
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{Committed, FromLog, Mode, ToFrontend, ToLog};
-use crate::process::signals::{Stop, StopReason};
-use crate::task::clock::Now;
+use crate::mailbox::messages::{Committed, FromLog, ToFrontend, ToLog};
 use clients::Clients;
 use connections::QuorumConnections;
 use event_log::{log_close, log_event, refusal};
-pub use reconfig::config_in_tree;
 
 /// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
 /// listening, so that time must not count as silence of its peers.

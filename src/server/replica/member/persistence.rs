@@ -7,13 +7,14 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
+use data_dir::snapshot::config_in_tree;
 use ids::Zxid;
+use runtime::clock::Now;
 use tree::tree::Tree;
 use zab::outbox::Epochs;
 
 use crate::mailbox::messages::ToLog;
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 /// The timeout for one piece of a snapshot transfer, on both sides.
 ///
@@ -96,7 +97,7 @@ impl Replica {
     pub(super) fn on_reloaded(&mut self, tree: Tree, now: Now) {
         self.snapshot_control.allow();
         let superseded = self.shared.superseded_config.load(Ordering::Relaxed);
-        let (last, seen) = (tree.last_zxid(), super::config_in_tree(&tree).filter(|seen| seen.version() > superseded));
+        let (last, seen) = (tree.last_zxid(), config_in_tree(&tree).filter(|seen| seen.version() > superseded));
         tracing::info!(zxid = %last, "reloaded the state from disk");
         self.outstanding.clear();
         self.replace_tree(tree);

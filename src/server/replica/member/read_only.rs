@@ -9,8 +9,9 @@
 //! The frontends reject writes, and clients that do not allow read-only mode. Sessions are handled in `local`.
 
 use ids::Millis;
+use status::roles::Mode;
 
-use crate::mailbox::messages::{Mode, ToFrontend};
+use crate::mailbox::messages::ToFrontend;
 use crate::replica::Replica;
 
 /// The setting and the current state of read-only mode.

@@ -8,8 +8,10 @@
 
 use bytes::Bytes;
 use codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
+use data_dir::snapshot;
 use ids::{Millis, Zxid};
 use output::cause::with_cause;
+use runtime::clock::Now;
 use tree::loader::{SnapshotSource, TreeLoader};
 use tree::snapshot::SnapshotHead;
 use tree::tree::Tree;
@@ -18,8 +20,7 @@ use zab::outbox::CloseReason;
 
 use super::persistence::PIECE_TIMEOUT_MS;
 use crate::mailbox::messages::ToLog;
-use crate::replica::{Replica, snapshots};
-use crate::task::clock::Now;
+use crate::replica::Replica;
 
 /// A snapshot being received.
 pub struct IncomingSnapshot {
@@ -194,7 +195,7 @@ impl IncomingSnapshot {
     fn finish(&mut self) -> Vec<u8> {
         let tree = self.loader.take().expect("a snapshot is finished only once").finish(self.zxid);
         let (digest, nodes, sessions) = (tree.digest(), tree.node_count(), tree.sessions().len());
-        let metadata = snapshots::metadata(&SnapshotHead { zxid: self.zxid, digest, sessions, nodes });
+        let metadata = snapshot::metadata(&SnapshotHead { zxid: self.zxid, digest, sessions, nodes });
         self.tree = Some(tree);
         metadata.to_vec()
     }

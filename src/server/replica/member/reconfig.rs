@@ -18,15 +18,14 @@ use std::sync::Arc;
 
 use ids::Zxid;
 use proto::record::ReconfigRequest;
+use runtime::clock::Now;
 use tree::code::Code;
-use tree::tree::{CONFIG, Tree};
 use zab::change::{ChangeError, MembershipChange};
 use zab::config::EnsembleConfig;
 
 use crate::link::messages::ToLink;
 use crate::mailbox::messages::ToLog;
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 /// The version with which a client accepts any current configuration.
 const ANY_VERSION: i64 = -1;
@@ -147,11 +146,4 @@ impl super::Member {
             self.own = own.clone();
         }
     }
-}
-
-/// Returns the configuration stored in a recovered tree.
-pub fn config_in_tree(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
-    let node = tree.get(CONFIG)?;
-    let data = node.data()?;
-    EnsembleConfig::parse(str::from_utf8(data.as_slice()).ok()?).ok().map(Arc::new)
 }

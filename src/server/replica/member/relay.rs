@@ -10,12 +10,12 @@ use ids::{SessionId, Sid, Xid};
 use proto::opcode::OpCode;
 use proto::quorum::payload::Capabilities;
 use proto::record::{ControlEnvelope, ControlMessage};
+use runtime::clock::Now;
 use zab::message::LinkId;
 use zab::outbox::ServingState;
 
 use super::Member;
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 const NO_LEADER: &str = "this member has no leader; try again after the election";
 

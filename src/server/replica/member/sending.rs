@@ -10,15 +10,16 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 use codec::quorum::PeerPacket;
 use codec::snapshot::Encoder;
+use data_dir::snapshot;
 use ids::{Millis, Zxid};
+use runtime::clock::Now;
 use tree::snapshot::SnapshotHead;
 use zab::message::{LinkId, Packet};
 use zab::outbox::CloseReason;
 
 use super::persistence::PIECE_TIMEOUT_MS;
 use crate::mailbox::messages::ToLog;
-use crate::replica::{Replica, snapshots};
-use crate::task::clock::Now;
+use crate::replica::Replica;
 
 /// The number of nodes encoded between checks of the piece's length.
 const SLICE_NODES: usize = 8;
@@ -101,7 +102,7 @@ impl Replica {
         let link = sending.link;
         let is_done = loop {
             let encoder = &mut sending.encoder;
-            let progress = self.tree.borrow_mut().snapshot_step(SLICE_NODES, |item| snapshots::encode(item, encoder));
+            let progress = self.tree.borrow_mut().snapshot_step(SLICE_NODES, |item| snapshot::encode(item, encoder));
             if progress.is_corrupt {
                 // The learner discards the incomplete snapshot when this term ends.
                 return self.reload_corrupt_tree();

@@ -8,15 +8,14 @@
 use std::collections::BTreeMap;
 
 use ids::{Millis, Sid, Zxid};
+use metrics::{Counter, Sizes, Summary};
+use runtime::clock::Now;
+use status::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode};
 use zab::message::Packet;
 use zab::outbox::{ServingState, ZabEvent};
 
 use super::Member;
-use crate::frontend::four_letter::status::{EnsembleStatus, LearnerStatus, MemberState};
-use crate::mailbox::messages::Mode;
-use crate::metrics::{Counter, Sizes, Summary};
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 /// How long a member may be behind before it is reported as lagging, in ms.
 const LAGGING_AFTER_MS: i64 = 500;

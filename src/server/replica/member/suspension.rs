@@ -14,12 +14,13 @@
 //! leader always closes them: it is usually cut off, so its clients are better served by another member.
 
 use ids::{Epoch, Millis, SessionId, Xid, Zxid};
+use runtime::clock::Now;
+use status::roles::Mode;
 use tree::txn::Txn;
 
 use super::clients::ForwardedOp;
-use crate::mailbox::messages::{ClientConn, Mode, ReplyTo, ToFrontend, ToReplica};
+use crate::mailbox::messages::{ClientConn, ReplyTo, ToFrontend, ToReplica};
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 /// A client waits for at most its session timeout divided by this. Clients give up after two thirds of the timeout, and
 /// one third may have passed since their last reply.

@@ -12,13 +12,13 @@ use codec::quorum::ForwardedRequest;
 use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
 use proto::opcode::OpCode;
+use runtime::clock::Now;
 use zab::message::LinkId;
 use zab::outbox::Outbox;
 
 use super::Member;
 use crate::mailbox::messages::{ReplyTo, ToFrontend};
 use crate::replica::{Replica, Resumption};
-use crate::task::clock::Now;
 
 /// Waits for the result of a sync.
 #[derive(Debug)]

@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use codec::quorum::{Direction, ForwardedRequest};
 use ids::{SessionId, Xid};
+use metrics::{Metrics, families};
+use process::shared::Shared;
 use proto::opcode::OpCode;
 use storage::Wait;
 use tree::code::Code;
@@ -18,14 +20,11 @@ use tree::tree::{Tree, TreeOptions};
 use tree::txn::TxnOp;
 
 use super::*;
-use crate::executor::shared::Shared;
 use crate::link::messages::{FromLink, MemberPort};
 use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, ToReplica, Write};
 use crate::mailbox::{BATCH_MAX_BYTES, Inlet, Weigh, near};
-use crate::metrics::{Metrics, families};
-use crate::replica::ReplicaParts;
-use crate::replica::Resumption;
 use crate::replica::log_port::LogPort;
+use crate::replica::{ReplicaParts, Resumption};
 
 const TICK_MS: i64 = 500;
 const HELLO_MS: i64 = 300;

@@ -6,11 +6,11 @@ use std::cmp::Reverse;
 
 use ids::Sid;
 use proto::record::{ControlReply, NO_MEMBER};
+use runtime::clock::Now;
+use status::roles::{LearnerStatus, MemberState};
 
 use super::Member;
-use crate::frontend::four_letter::status::{LearnerStatus, MemberState};
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 impl Replica {
     /// Returns the handover that a request would start, or why it is refused.

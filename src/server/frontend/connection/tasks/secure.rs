@@ -4,13 +4,13 @@ use std::rc::Rc;
 
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
+use runtime::clock::Now;
+use runtime::notify::Notify;
 
 use super::{CLOSE_TIMEOUT, Connections, serve};
 use crate::frontend::connection::incoming::PortTlsMode;
 use crate::frontend::connection::tls::TlsRejection;
 use crate::mailbox::messages::ConnId;
-use crate::task::clock::Now;
-use crate::task::notify::Notify;
 
 impl Connections {
     /// Serves a connection on a port that requires or allows TLS.

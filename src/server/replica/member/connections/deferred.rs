@@ -6,9 +6,10 @@
 
 use std::iter;
 
+use runtime::clock::Now;
+
 use crate::link::messages::FromLink;
 use crate::replica::Replica;
-use crate::task::clock::Now;
 
 impl Replica {
     /// Handles messages from the link role, with at most one slice of work per connection. The rest is left for

@@ -1,0 +1,231 @@
+//! Authorization on the admin port: whether a caller may use a route.
+//!
+//! Invariant: a caller that the client port would reject cannot read or change data here. The exception is an
+//! administrator, whose credentials are named in this server's configuration or root ACL. Kerberos is not supported
+//! over HTTP, so a server that requires it could not be backed up otherwise.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use config::{Config, LocalSettings};
+use hyper::header::HOST;
+use hyper::{HeaderMap, StatusCode};
+use security::auth::schemes;
+use status::command::FourLetterCommand;
+use status::roles::Mode;
+use tls::settings::ClientAuth;
+use tokio::time::sleep;
+use tree::acl::{Acl, AclList, Identity, perms};
+use tree::scheme::Schemes;
+
+use crate::caller::{Caller, Header};
+use crate::tls::{Certificate, Peer};
+use crate::{ACCEPT_RETRY_PAUSE, AdminState, host_name, query_status};
+
+/// What a caller needs for a route. Each level includes the checks of the levels before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Access {
+    /// Nothing. Probes and scrapers use these routes, under any host name and on the metrics port too.
+    Public,
+    /// A known host name. These routes return statistics and change nothing.
+    Status,
+    /// The authentication that the client port requires. These routes reveal nodes, paths, clients or settings.
+    Data,
+    /// A request that no other web site caused. These routes change nodes or statistics.
+    Change,
+    /// All permissions on the root node. These routes return or replace the whole tree, or disconnect clients.
+    Root,
+}
+
+/// Why a request is rejected. The first three texts are ZooKeeper's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Denied {
+    #[error("Auth info is missing for the command")]
+    MissingHeader,
+    #[error("Not authenticated")]
+    InvalidHeader,
+    #[error("Not authorized")]
+    NoRootPermission,
+    #[error(
+        "the host name of this request is rejected to prevent DNS rebinding: use the server's IP address, or add the name to \
+         ringkeeper.admin.hostNames"
+    )]
+    UnknownHost,
+    #[error(
+        "ringkeeper.admin.loopbackOnly=true allows only health checks and metrics from other hosts: connect through \
+         127.0.0.1, or restrict the ACL of / and set it to false"
+    )]
+    NotLoopback,
+    #[error("cross-site requests cannot make changes: enter the URL directly")]
+    CrossSite,
+    #[error("admin.needClientAuth=true requires a client certificate for this request: use HTTPS with one")]
+    NoAdminCertificate,
+    #[error(
+        "authentication required: clients of this server need a certificate. Present one that ssl.trustStore accepts (admin.needClientAuth), or \
+         the super user's password (superDigest)"
+    )]
+    NoClientCertificate,
+    #[error(
+        "authentication required: clients of this server must authenticate with {0}. Present such credentials here, or \
+         the super user's password (superDigest)"
+    )]
+    NoEnforcedScheme(String),
+    #[error("the server is not responding")]
+    Unavailable,
+}
+
+impl Denied {
+    pub(super) fn status(&self, access: Access) -> StatusCode {
+        match self {
+            Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite => StatusCode::FORBIDDEN,
+            // On root routes, an administrator's password overrides this check, so those return 401.
+            Denied::UnknownHost if access != Access::Root => StatusCode::FORBIDDEN,
+            Denied::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::UNAUTHORIZED,
+        }
+    }
+
+    /// Whether a browser should ask for a password.
+    pub(super) fn accepts_password(&self) -> bool {
+        matches!(self, Denied::NoClientCertificate | Denied::NoEnforcedScheme(_))
+    }
+}
+
+/// The parts of a request that determine its access.
+pub(super) struct AccessRequest<'r> {
+    pub peer: &'r Peer,
+    pub caller: &'r Caller,
+    pub headers: &'r HeaderMap,
+    /// Whether the request is the command `ruok`, which health checks written for ZooKeeper use.
+    pub is_ruok: bool,
+}
+
+/// Checks a request against the current configuration.
+pub(super) async fn authorize(
+    admin: &AdminState,
+    config: &Config,
+    attempt: &AccessRequest<'_>,
+    access: Access,
+) -> Result<(), Denied> {
+    let AccessRequest { peer, caller, headers, is_ruok } = *attempt;
+    let is_restricted = config.local.operators.is_loopback_only && !is_loopback(peer.address);
+    match (access, caller.header) {
+        (Access::Public, _) => return Ok(()),
+        _ if is_restricted && !is_ruok => return Err(Denied::NotLoopback),
+        (Access::Root, Header::Missing) => return Err(Denied::MissingHeader),
+        (Access::Root, Header::Invalid | Header::Basic) => return Err(Denied::InvalidHeader),
+        _ => {}
+    }
+    if access >= Access::Data && config.local.operators.needs_certificate && peer.certificate == Certificate::None {
+        return Err(Denied::NoAdminCertificate);
+    }
+    if access >= Access::Change
+        && headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
+    {
+        return Err(Denied::CrossSite);
+    }
+    // A rebinding site cannot complete a TLS handshake under its own name, and knows no password that the server verifies.
+    let is_host_safe = peer.is_tls || caller.has("sasl") || has_safe_host(headers, config, access);
+    let admitted = match access {
+        _ if !is_host_safe => Err(Denied::UnknownHost),
+        Access::Public | Access::Status => Ok(()),
+        Access::Data | Access::Change | Access::Root => meets_client_port_rules(&config.local, caller),
+    };
+    if caller.has("super") {
+        return Ok(());
+    }
+    if access != Access::Root && (admitted.is_ok() || !caller.has("digest")) {
+        return admitted;
+    }
+    let root_acl = query_status(admin, FourLetterCommand::Ruok).await.ok_or(Denied::Unavailable)?.root_acl;
+    if grants_all_by_password(&root_acl, &caller.identities) {
+        return Ok(());
+    }
+    admitted?;
+    if grants_all(&schemes(config), &root_acl, &caller.identities) { Ok(()) } else { Err(Denied::NoRootPermission) }
+}
+
+/// Checks the `Host` header, which browsers always send.
+fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
+    let Some(host) = headers.get(HOST).map(|host| host.to_str().unwrap_or_default()) else { return true };
+    // Container health checks use the service name, a single label. No internet site can have such a name.
+    host_name::is_known(host, config) || access == Access::Status && host_name::is_single_label(host)
+}
+
+/// Logs a warning if callers on other hosts can download or change the data because of the root's ACL.
+pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
+    let operators = &admin.config.local.operators;
+    let Some(address) = operators.admin.filter(|address| !is_loopback(address.ip())) else { return };
+    let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
+    if !(has_data_routes || operators.balance_enabled) || operators.needs_certificate || operators.is_loopback_only {
+        return;
+    }
+    let root_acl = loop {
+        // A member knows the current ACL only after it has joined a leader.
+        match query_status(&admin, FourLetterCommand::Ruok).await {
+            Some(report) if report.mode != Mode::Idle => break report.root_acl,
+            _ => sleep(10 * ACCEPT_RETRY_PAUSE).await,
+        }
+    };
+    if grants_all(&schemes(&admin.config), &root_acl, &[]) {
+        tracing::warn!(
+            "the admin port {address} is reachable from other hosts, and the ACL of the root znode is open to all: any caller can use the \
+             enabled routes to disconnect clients, or to download, change or replace the data, protected nodes included. \
+             Restrict the ACL of /, or set \
+             admin.serverAddress=127.0.0.1"
+        );
+    }
+}
+
+/// Checks that the client port would serve this caller.
+fn meets_client_port_rules(local: &LocalSettings, caller: &Caller) -> Result<(), Denied> {
+    if needs_client_certificate(local, caller.address) && !caller.has("x509") {
+        return Err(Denied::NoClientCertificate);
+    }
+    let enforced = &local.auth.enforced_schemes;
+    // Every client connection has an `ip` identity.
+    if enforced.is_empty() || enforced.iter().any(|scheme| &**scheme == "ip" || caller.has(scheme)) {
+        return Ok(());
+    }
+    Err(Denied::NoEnforcedScheme(enforced.join(" or ")))
+}
+
+/// Whether every client port that `address` can reach requires a certificate.
+fn needs_client_certificate(local: &LocalSettings, address: IpAddr) -> bool {
+    let addresses = &local.client_addresses;
+    let is_local_only = !addresses.is_empty() && addresses.iter().copied().all(is_loopback);
+    let reaches_plain_port = local.client_port != 0 && (!is_local_only || is_loopback(address));
+    !reaches_plain_port && local.tls.as_ref().is_some_and(|tls| tls.stores.rules.client_auth == ClientAuth::Need)
+}
+
+fn is_loopback(address: IpAddr) -> bool {
+    address.to_canonical().is_loopback()
+}
+
+/// Whether the ACL grants every permission. Each one may come from a different entry.
+fn grants_all(schemes: &Schemes, acl: &AclList, identities: &[Identity]) -> bool {
+    (0..perms::ALL.count_ones()).all(|bit| schemes.allow(acl, 1 << bit, identities))
+}
+
+/// Whether the entries with the hash of the caller's password grant every permission.
+fn grants_all_by_password(acl: &AclList, identities: &[Identity]) -> bool {
+    let is_callers = |entry: &&Acl| {
+        &*entry.scheme == "digest" && identities.iter().any(|own| own.scheme == entry.scheme && own.id == entry.id)
+    };
+    acl.iter().filter(is_callers).fold(0, |granted, entry| granted | entry.perms) & perms::ALL == perms::ALL
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_may_come_from_several_entries() {
+        let (one, other) = (perms::READ | perms::WRITE, perms::CREATE | perms::DELETE | perms::ADMIN);
+        let list = |id| AclList::new(&[Acl::new(one, "world", "anyone"), Acl::new(other, "digest", id)]);
+        let bob = [Identity::new("digest", "bob:x")];
+        assert!(grants_all(&Schemes::default(), &list("bob:x"), &bob));
+        assert!(!grants_all(&Schemes::default(), &list("eve:x"), &bob));
+        assert!(!grants_all_by_password(&list("bob:x"), &bob), "reading and writing are granted to the world");
+    }
+}

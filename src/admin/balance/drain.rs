@@ -1,0 +1,178 @@
+//! Draining: a member refuses new sessions, hands over leadership, and closes its connections gradually.
+//!
+//! The proxies' health connections are closed first. A proxy then moves its sessions by itself, so its other connections
+//! are closed last. The drain lasts until it is undone, and the member hands over again if it is elected meanwhile.
+//!
+//! Invariant: unless it is forced, a drain ends when no other member accepts clients, because their sessions would expire.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_lite::future::{or, zip};
+use hyper::StatusCode;
+use ids::Sid;
+use process::shared::shedding::Group;
+use status::roles::Mode;
+use tokio::time::sleep;
+
+use super::closing::Closer;
+use super::messages::{DrainRequest, DrainStatus, Rate, describe};
+use super::{Failure, own_id, own_status, plan, poll};
+use crate::AdminState;
+
+/// The time for the proxies to notice that their health connections are closed, before any other connection is.
+const PROXY_NOTICE: Duration = Duration::from_secs(1);
+/// How long a drain waits for busy connections to become idle, before it closes them too.
+const BUSY_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The polls before a drain is refused. Another member may be slow, or in an election, for a moment.
+const POLLS_MAX: usize = 3;
+/// The pause between the polls of a draining member, while another member accepts clients.
+const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The most handovers in one drain. A successor with a slow disk may be passed over for another draining member each time.
+const HANDOVERS_MAX: usize = 10;
+/// How often a draining member checks whether it leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause after a handover doubles up to this limit, because each attempt interrupts the writes of all clients.
+const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A member that has had no leader for this long, in ms, is cut off and not about to win an election.
+const ELECTION_MAX_MS: i64 = 5_000;
+
+/// Starts a drain, or changes the rate of the one in progress.
+pub(super) async fn begin(admin: &AdminState, request: DrainRequest) -> Result<DrainStatus, Failure> {
+    if !request.force && !admin.shared.shedding.is_draining() {
+        check_destination(admin).await?;
+    }
+    tracing::info!(rate = request.rate, "draining: refusing new sessions and closing client connections");
+    set(admin, Some(request));
+    status(admin).await
+}
+
+/// Ends a drain, if there is one.
+pub(super) async fn undo(admin: &AdminState) -> Result<DrainStatus, Failure> {
+    if admin.shared.shedding.is_draining() {
+        tracing::info!("the drain was undone: accepting clients again");
+    }
+    set(admin, None);
+    status(admin).await
+}
+
+pub(super) async fn status(admin: &AdminState) -> Result<DrainStatus, Failure> {
+    let report = own_status(admin).await?;
+    Ok(DrainStatus {
+        is_draining: admin.shared.shedding.is_draining(),
+        connections: Closer::new(admin).count_sessions().await?,
+        may_lead: report.mode == Mode::Leader || report.mode == Mode::Idle && report.uptime_ms < ELECTION_MAX_MS,
+    })
+}
+
+/// Carries out each drain that [`begin`] starts, until it is undone or replaced.
+pub(crate) async fn run(admin: Arc<AdminState>) {
+    let mut changes = admin.balancing.drain.subscribe();
+    loop {
+        let request = *changes.borrow_and_update();
+        let drain = async {
+            if let Some(DrainRequest { rate, force }) = request {
+                zip(zip(close_all(&admin, rate), avoid_leading(&admin)), undo_if_stranded(&admin, force)).await;
+            }
+            pending().await
+        };
+        // The sender lives in `admin`, so this cannot fail.
+        let _ = or(changes.changed(), drain).await;
+    }
+}
+
+fn set(admin: &AdminState, request: Option<DrainRequest>) {
+    admin.shared.shedding.set_draining(request.is_some());
+    admin.balancing.drain.send_replace(request);
+}
+
+/// Ends the drain once the other members have failed or are draining too.
+async fn undo_if_stranded(admin: &AdminState, is_forced: bool) {
+    let mut polls = 0;
+    while !is_forced && polls < POLLS_MAX {
+        if poll::members(admin).await.is_ok_and(|members| plan::is_stranded(&members, own_id(admin))) {
+            polls += 1;
+        } else {
+            polls = 0;
+            sleep(DESTINATION_CHECK_INTERVAL).await;
+        }
+    }
+    if !is_forced {
+        tracing::warn!("no other member accepts clients, so the drain is undone: accepting clients again");
+        set(admin, None);
+    }
+}
+
+async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
+    let refuse = |cause: &str| {
+        let reason = format!("{cause}, so its clients would have nowhere to go. Use --force to drain it anyway");
+        Err(Failure { status: StatusCode::CONFLICT, reason })
+    };
+    let mode = own_status(admin).await?.mode;
+    let Some(membership) = &admin.config.membership else { return refuse("this is a standalone server") };
+    let (mut members, id) = (Vec::new(), own_id(admin));
+    for _ in 0..POLLS_MAX {
+        members = poll::members(admin).await?;
+        if plan::has_destination(&members, id, mode == Mode::Leader && !membership.leader_serves) {
+            return Ok(());
+        }
+    }
+    let others = describe(members.iter().filter(|member| member.id != id));
+    refuse(&format!("no other member is known to accept clients after this one is drained ({others})"))
+}
+
+async fn close_all(admin: &AdminState, rate: Rate) {
+    let mut closer = Closer::new(admin);
+    while closer.close_any(Group::HealthChecks, usize::MAX).await.is_err() {
+        closer.next_step(rate).await;
+    }
+    sleep(PROXY_NOTICE).await;
+    for group in [Group::Direct, Group::Proxied] {
+        // An error means that a frontend is stalled. The drain continues when it responds again.
+        while close_group(&mut closer, group, rate).await.is_err() {}
+    }
+    tracing::info!("draining: all client connections are closed");
+}
+
+/// Closes all connections of a group, idle ones first. No new ones can appear, because handshakes are refused.
+async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Result<(), Failure> {
+    let mut waits_since = None;
+    loop {
+        let count = closer.next_step(rate).await;
+        let idle = closer.close_idle(group, count).await?;
+        if idle.closed == count {
+            continue;
+        }
+        if idle.busy == 0 {
+            return Ok(());
+        }
+        if waits_since.get_or_insert_with(Instant::now).elapsed() >= BUSY_WAIT_MAX {
+            closer.close_any(group, count - idle.closed).await?;
+        }
+    }
+}
+
+/// Hands over whenever this member leads and another can.
+async fn avoid_leading(admin: &AdminState) {
+    let (mut attempts, mut pause) = (0, LEADER_CHECK_INTERVAL);
+    while attempts < HANDOVERS_MAX {
+        let successors = successors(admin, attempts).await.unwrap_or_default();
+        if successors.is_empty() {
+            sleep(LEADER_CHECK_INTERVAL).await;
+            continue;
+        }
+        admin.shared.shedding.request_handover(successors);
+        (attempts, pause) = (attempts + 1, HANDOVER_PAUSE_MAX.min(2 * pause));
+        sleep(pause).await;
+    }
+    tracing::warn!("draining: no further handover is tried after {HANDOVERS_MAX}; run the drain again to continue");
+}
+
+/// Returns the members that may take over, or none if this member does not lead.
+async fn successors(admin: &AdminState, attempts: usize) -> Result<Vec<Sid>, Failure> {
+    if own_status(admin).await?.mode != Mode::Leader {
+        return Ok(Vec::new());
+    }
+    Ok(plan::successors(&poll::members(admin).await?, attempts).into_iter().map(Sid::new).collect())
+}

@@ -1,0 +1,160 @@
+//! The caller of an admin request: the identities that its certificate and its `Authorization` header prove.
+//!
+//! ```text
+//! Authorization: digest USER:PASSWORD    as in ZooKeeper; any password gives an identity
+//! Authorization: ip                      as in ZooKeeper; the caller's address
+//! Authorization: x509                    as in ZooKeeper; the subject of the client certificate
+//! Authorization: sasl USER:PASSWORD      a user of the login file
+//! Authorization: Basic BASE64            from browsers; tried as both sasl and digest
+//! ```
+//!
+//! `access` decides what the identities permit.
+
+use std::net::{AddrParseError, IpAddr};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use config::Auth;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
+use security::auth::{AuthOutcome, authenticate};
+use security::login;
+use sha2::{Digest as _, Sha256};
+use status::report::java_address;
+use tree::acl::Identity;
+
+use crate::tls::{Certificate, Peer};
+
+/// What the `Authorization` header of a request proves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Header {
+    Missing,
+    /// The scheme is unknown, or the credentials are wrong.
+    Invalid,
+    /// A password that a browser may also send on behalf of another site.
+    Basic,
+    /// Credentials in ZooKeeper's form, which a browser never adds by itself.
+    Explicit,
+}
+
+/// The caller of one request.
+pub(super) struct Caller {
+    /// The peer's address, or the one in `X-Forwarded-For` if the server trusts that header.
+    pub address: IpAddr,
+    pub header: Header,
+    /// Includes an `ip` identity only if the header requests it.
+    pub identities: Vec<Identity>,
+    /// `user:password` of a `digest` or `Basic` header.
+    pub password: Option<String>,
+}
+
+impl Caller {
+    /// Authenticates a request. Wrong credentials give no identity.
+    pub(super) fn new(peer: &Peer, headers: &HeaderMap, auth: &Auth) -> Caller {
+        let mut caller =
+            Caller { address: peer.address, header: Header::Missing, identities: Vec::new(), password: None };
+        if let Certificate::Identity(subject) = &peer.certificate {
+            caller.identities.push(Identity::new("x509", subject));
+            caller
+                .identities
+                .extend((auth.x509_super.as_deref() == Some(&**subject)).then(|| Identity::new("super", "")));
+        }
+        let forwarded = headers.get_all("x-forwarded-for").iter().next_back().filter(|_| auth.uses_forwarded_for);
+        let address = forwarded.map_or(Ok(peer.address), |value| last_forwarded(value.as_bytes())).ok();
+        caller.address = address.unwrap_or(peer.address);
+        if let Some(value) = headers.get(AUTHORIZATION) {
+            let value = String::from_utf8_lossy(value.as_bytes());
+            caller.header = caller.add_credentials(&value, address, auth).unwrap_or(Header::Invalid);
+        }
+        caller
+    }
+
+    /// Whether the caller has an identity of this scheme.
+    pub(super) fn has(&self, scheme: &str) -> bool {
+        self.identities.iter().any(|identity| &*identity.scheme == scheme)
+    }
+
+    /// Formats the caller's identities and address for logs, without password hashes.
+    ///
+    /// Each name is prefixed with its scheme, because any caller can choose a `digest` name such as `super`.
+    pub(super) fn names(&self, with_digest_users: bool) -> String {
+        let names = self.identities.iter().filter_map(|Identity { scheme, id }| match &**scheme {
+            "digest" => with_digest_users.then(|| format!("digest:{}", id.split(':').next().unwrap_or_default())),
+            "super" => Some("super".to_owned()),
+            "ip" => None,
+            _ => Some(format!("{scheme}:{id}")),
+        });
+        names.chain([java_address(self.address)]).collect::<Vec<_>>().join(",")
+    }
+
+    fn add_credentials(&mut self, value: &str, address: Option<IpAddr>, auth: &Auth) -> Option<Header> {
+        let (scheme, credentials) = value.split_once(' ').map_or((value, None), |(scheme, rest)| (scheme, Some(rest)));
+        match (scheme, credentials) {
+            ("x509", _) if self.has("x509") => {}
+            ("ip", None) => self.identities.push(Identity::new("ip", &java_address(address?))),
+            ("sasl", Some(password)) => self.identities.extend(sasl_identities(auth, password)?),
+            ("digest", Some(password)) => self.add_digest(auth, password)?,
+            (scheme, Some(encoded)) if scheme.eq_ignore_ascii_case("basic") => {
+                let password = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+                self.identities.extend(sasl_identities(auth, &password).unwrap_or_default());
+                // The digest scheme may be disabled.
+                let _ = self.add_digest(auth, &password);
+                return Some(Header::Basic);
+            }
+            _ => return None,
+        }
+        Some(Header::Explicit)
+    }
+
+    fn add_digest(&mut self, auth: &Auth, password: &str) -> Option<()> {
+        let AuthOutcome::Added(identities) = authenticate(auth, "digest", Some(password.as_bytes())) else {
+            return None;
+        };
+        self.identities.extend(identities);
+        self.password = Some(password.to_owned());
+        Some(())
+    }
+}
+
+/// Checks `user:password` against the login file.
+fn sasl_identities(auth: &Auth, credentials: &str) -> Option<Vec<Identity>> {
+    let (user, password) = credentials.split_once(':')?;
+    let expected = auth.sasl.users.as_ref()?.get(user)?;
+    // Comparing hashes keeps the time of the comparison from revealing the password.
+    if Sha256::digest(password) != Sha256::digest(expected.reveal()) {
+        return None;
+    }
+    Some(login::identities(&auth.sasl, &auth.sasl.names.identity(user)?))
+}
+
+/// Returns the address that the nearest proxy added. The client can forge the ones before it.
+fn last_forwarded(header: &[u8]) -> Result<IpAddr, AddrParseError> {
+    String::from_utf8_lossy(header).rsplit(',').next().unwrap_or_default().trim().parse()
+}
+
+/// Authenticates arbitrary header values, for the fuzzer.
+///
+/// # Panics
+/// If they make the caller a super user, or give it a certificate's identity.
+pub(super) fn fuzz(bytes: &[u8], auth: &Auth) {
+    let Ok(value) = hyper::header::HeaderValue::from_bytes(bytes) else { return };
+    let mut headers = HeaderMap::new();
+    headers.insert("x-forwarded-for", value.clone());
+    headers.insert(AUTHORIZATION, value);
+    let peer = Peer { address: IpAddr::from([127, 0, 0, 1]), is_tls: false, certificate: Certificate::None };
+    let caller = Caller::new(&peer, &headers, auth);
+    assert!(!caller.has("super") && !caller.has("x509"), "{}", caller.names(true));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_nearest_proxy_is_trusted() {
+        let last = |header: &str| last_forwarded(header.as_bytes()).map(|address| address.to_string()).ok();
+        assert_eq!(last("10.0.0.1, 10.0.0.2").as_deref(), Some("10.0.0.2"));
+        assert_eq!(last("::1").as_deref(), Some("::1"));
+        assert_eq!((last("10.0.0.1, unknown"), last("")), (None, None));
+    }
+}

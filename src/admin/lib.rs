@@ -1,0 +1,318 @@
+//! The admin port and the metrics port: HTTP servers on a dedicated thread.
+//!
+//! `dispatch` handles each request: `route` finds its handler and access level, `caller` authenticates it, and `access`
+//! authorizes it.
+//!
+//! Invariant: a request costs the executors one status query, like a four-letter command. All text is formatted on this
+//! thread. Each port has at most [`CONNECTIONS_MAX`] connections, and closes those that are idle for
+//! `admin.idleTimeout`.
+
+mod access;
+pub mod balance;
+mod caller;
+mod commands;
+mod dispatch;
+mod host_name;
+mod log;
+mod page;
+mod peers;
+mod prometheus;
+mod request_log;
+mod responses;
+mod restore;
+mod route;
+mod snapshot;
+pub mod tls;
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use client::connect_string::Address;
+use config::{Config, EffectiveSetting, LocalSettings};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper::header::{CONTENT_TYPE, HeaderValue, STRICT_TRANSPORT_SECURITY};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use process::channels::{BackupChannels, NodeQuery, NodeView};
+use process::reload::Reloads;
+use process::shared::Shared;
+use process::signals::Stop;
+use runtime::request_channel::RequestChannel;
+use status::command::FourLetterCommand;
+use status::status_report::StatusReport;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+use tree::code::Code;
+
+use balance::Balancing;
+use balance::messages::Rate;
+use dispatch::Connection;
+pub use page::fuzz_page;
+pub use page::history::PageHistory;
+pub use restore::RestoreGate;
+pub use route::routes;
+use tls::{AdminTls, Certificate, Peer, Stream};
+
+/// Maximum number of connections per port.
+const CONNECTIONS_MAX: usize = 64;
+/// Timeout for a status query to the server.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum lifetime of a connection to the metrics port.
+const METRICS_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(600);
+/// Maximum lifetime of a connection to the admin port, which may download a large tree over a slow link.
+const ADMIN_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(6 * 3600);
+/// Pause before `accept` is retried, for example when file descriptors have run out.
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The thread's nice value. Commits take priority over HTTP requests.
+const NICENESS: i32 = 10;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const JSON: &str = "application/json";
+const BYTES: &str = "application/octet-stream";
+const HTML: &str = "text/html;charset=utf-8";
+const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The state that admin request handlers share.
+pub struct AdminState {
+    /// The configuration at startup.
+    pub config: Config,
+    /// The text of the configuration file at startup, with secrets removed.
+    pub file: Option<String>,
+    /// The effective settings and the origin of each.
+    pub settings: Vec<EffectiveSetting>,
+    /// Channel for status queries.
+    pub status_queries: RequestChannel<FourLetterCommand, StatusReport>,
+    /// Channel for reading znodes for the web page.
+    pub node_queries: RequestChannel<NodeQuery, Result<NodeView, Code>>,
+    /// Channels for requesting snapshots and log entries.
+    pub backups: BackupChannels,
+    /// Settings reloaded since startup.
+    pub reloads: Reloads,
+    /// State shared with all executors.
+    pub shared: Arc<Shared>,
+    /// Set to make the server restart.
+    pub stop: Stop,
+    /// When a snapshot was last requested.
+    pub last_snapshot: Mutex<Option<Instant>>,
+    /// When a restore was last requested.
+    pub last_restore: Mutex<Option<Instant>>,
+    /// Orders the response to a restore and the restart.
+    pub restore_gate: RestoreGate,
+    /// The metric history for the web page.
+    pub record: PageHistory,
+    /// TLS settings of the admin port.
+    pub secure: Option<AdminTls>,
+    /// The state of draining and rebalancing.
+    pub balancing: Balancing,
+}
+
+/// The purpose of an HTTP port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum HttpPort {
+    /// Serves all routes.
+    Admin,
+    /// Serves only metrics and health checks, so it can be exposed more widely.
+    Metrics,
+}
+
+/// A response body, either complete or streamed.
+type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
+
+/// An HTTP response.
+struct AdminResponse {
+    status: StatusCode,
+    kind: &'static str,
+    headers: Vec<(&'static str, String)>,
+    body: Body,
+}
+
+impl AdminResponse {
+    fn new(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> AdminResponse {
+        let body = Full::new(body.into()).map_err(|never: Infallible| match never {}).boxed_unsync();
+        AdminResponse { status, kind, headers: Vec::new(), body }
+    }
+
+    fn text(status: StatusCode, body: &str) -> AdminResponse {
+        AdminResponse::new(status, TEXT, format!("{body}\n"))
+    }
+
+    fn with_header(mut self, name: &'static str, value: impl Into<String>) -> AdminResponse {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    fn into_response(self, has_tls: bool) -> Response<Body> {
+        let mut response = Response::new(self.body);
+        *response.status_mut() = self.status;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.kind));
+        if has_tls {
+            headers.insert(STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=86400; includeSubDomains"));
+        }
+        for (name, value) in self.headers {
+            headers.insert(name, value.parse().expect("header values are made of constants and numbers"));
+        }
+        response
+    }
+}
+
+/// Returns the address at which this server can connect to itself as a client. This is the TLS port if there is no
+/// plaintext port.
+pub fn own_address(local: &LocalSettings) -> Address {
+    let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref()).filter(|_| local.client_port == 0);
+    let (addresses, port) =
+        secure.map_or((&local.client_addresses, local.client_port), |(addresses, port)| (addresses, *port));
+    let host = addresses.first().map_or_else(|| "localhost".to_owned(), IpAddr::to_string);
+    Address { host: host.into(), port }
+}
+
+/// Listens on the configured ports. If a port cannot be bound, the server continues without it.
+pub fn start(admin: AdminState) {
+    let operators = &admin.config.local.operators;
+    let configured = [(HttpPort::Admin, operators.admin), (HttpPort::Metrics, operators.metrics)];
+    let mut listeners = Vec::new();
+    for (port, address) in configured.into_iter().filter_map(|(port, address)| Some((port, address?))) {
+        match listen(address) {
+            Ok(listener) => listeners.push((port, listener)),
+            Err(error) => tracing::warn!(
+                "cannot listen on {address} for HTTP: {error}. The server continues without this port; {}",
+                hint(port)
+            ),
+        }
+    }
+    if listeners.is_empty() && rebalance_rate(&admin.config).is_none() {
+        return;
+    }
+    let started = thread::Builder::new().name("http".to_owned()).spawn(|| run(Arc::new(admin), listeners));
+    if let Err(error) = started {
+        tracing::warn!("cannot start the HTTP thread: {error}");
+    }
+}
+
+/// Returns the rate of continuous rebalancing, which runs on the admin thread even if it has no port.
+fn rebalance_rate(config: &Config) -> Option<Rate> {
+    Rate::new(config.local.rebalance_rate).filter(|_| config.membership.is_some())
+}
+
+fn hint(port: HttpPort) -> &'static str {
+    match port {
+        HttpPort::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
+        HttpPort::Metrics => "choose another with metricsProvider.httpPort",
+    }
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
+    // If this fails, the thread keeps its normal priority, which is harmless.
+    let _ = rustix::process::nice(NICENESS);
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return tracing::warn!("cannot serve HTTP requests: {error}"),
+    };
+    runtime.block_on(async {
+        let mut tasks = Vec::new();
+        if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
+            tasks.push(tokio::spawn(access::warn_if_exposed(Arc::clone(&admin))));
+            tasks.push(tokio::spawn(page::history::poll_server(Arc::clone(&admin))));
+            tasks.push(tokio::spawn(balance::drain::run(Arc::clone(&admin))));
+        }
+        if let Some(rate) = rebalance_rate(&admin.config) {
+            tasks.push(tokio::spawn(balance::rebalance::run(Arc::clone(&admin), rate)));
+        }
+        for (port, listener) in listeners {
+            match tokio::net::TcpListener::from_std(listener) {
+                Ok(listener) => tasks.push(tokio::spawn(accept(Arc::clone(&admin), port, listener))),
+                Err(error) => tracing::warn!("cannot serve HTTP requests: {error}"),
+            }
+        }
+        for task in tasks {
+            // The tasks run until the process exits.
+            let _ = task.await;
+        }
+    });
+}
+
+async fn accept(admin: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
+    loop {
+        let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
+        let Ok((stream, peer)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY_PAUSE).await;
+            continue;
+        };
+        let admin = Arc::clone(&admin);
+        tokio::spawn(async move {
+            // A failed handshake is the client's problem, and not worth a log line.
+            if let Ok((stream, certificate)) = handshake(&admin, port, stream).await {
+                let peer = Peer { address: peer.ip(), is_tls: matches!(stream, Stream::Tls(_)), certificate };
+                match stream {
+                    Stream::Plain(stream) => serve(&admin, (port, peer), stream, idle).await,
+                    Stream::Tls(stream) => serve(&admin, (port, peer), stream, idle).await,
+                }
+            }
+            drop(place);
+        });
+    }
+}
+
+async fn handshake(
+    admin: &AdminState,
+    port: HttpPort,
+    stream: tokio::net::TcpStream,
+) -> io::Result<(Stream, Certificate)> {
+    let Some(secure) = admin.secure.as_ref().filter(|_| port == HttpPort::Admin) else {
+        return Ok((Stream::Plain(stream), Certificate::None));
+    };
+    let stream = secure.accept(stream).await?;
+    let certificate = secure.certificate(&stream).await;
+    Ok((stream, certificate))
+}
+
+async fn serve(
+    admin: &AdminState,
+    (port, peer): (HttpPort, Peer),
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    idle: Duration,
+) {
+    let requests = &Connection::new(port, peer);
+    let service = service_fn(|request| async move {
+        Ok::<_, Infallible>(requests.answer(admin, request).await.into_response(admin.secure.is_some()))
+    });
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(idle);
+    let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
+    // Close connections that stop reading, to free their slot. Client errors are not logged.
+    let lifetime_max =
+        if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { METRICS_CONNECTION_LIFETIME_MAX };
+    if timeout(lifetime_max, connection.as_mut()).await.is_err() {
+        connection.as_mut().graceful_shutdown();
+        let _ = timeout(QUERY_TIMEOUT, connection).await;
+    }
+}
+
+fn not_responding() -> AdminResponse {
+    AdminResponse::text(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the server is not responding: it is starting, stopping or overloaded",
+    )
+}
+
+async fn query_status(admin: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
+    timeout(QUERY_TIMEOUT, admin.status_queries.request(word)).await.ok().flatten()
+}

@@ -1,0 +1,29 @@
+//! The web page's list of this server's connections, limited to the [`ROWS_MAX`] busiest.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+use status::report::ConnStatus;
+use status::status_report::StatusReport;
+
+/// Maximum number of connections listed.
+const ROWS_MAX: usize = 500;
+
+/// Lists connections by outstanding requests, then by total requests, in descending order.
+pub(super) fn list(report: &StatusReport) -> Value {
+    let mut all: Vec<&ConnStatus> = report.frontends.iter().flat_map(|frontend| &frontend.conns).collect();
+    all.sort_unstable_by_key(|conn| Reverse((conn.queued, conn.received)));
+    json!({ "total": all.len(), "connections": all.into_iter().take(ROWS_MAX).map(line).collect::<Vec<_>>() })
+}
+
+fn line(conn: &ConnStatus) -> Value {
+    let mut line = json!({ "peer": conn.peer.to_string(), "received": conn.received, "queued": conn.queued });
+    if let Some(session) = &conn.session {
+        line["session"] = json!(session.id.to_string());
+        line["established_ms"] = json!(session.established_ms);
+        line["timeout_ms"] = json!(session.timeout_ms);
+        line["last_op"] = json!(session.last_op);
+        line["latency_max_ms"] = json!(session.latency.max_ms);
+    }
+    line
+}

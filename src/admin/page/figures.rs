@@ -1,0 +1,96 @@
+//! The figures that the web page charts for every member, computed from two consecutive readings of that member.
+//!
+//! A reading is the output of `srvr` and, if the member allows it, of `mntr`. This server is read in the same format, so
+//! a figure means the same for all members.
+//!
+//! Invariant: a figure that is unknown is `None`, never 0. Stages are means, because percentiles cannot be added.
+
+use std::str::FromStr;
+
+use client::survey::ServerStats;
+use ids::Zxid;
+use metrics::families::{self, line};
+use status::roles::Mode;
+use status::status_report::StatusReport;
+use status::{mntr, report};
+
+/// Two consecutive readings of a member.
+pub struct Readings<'r> {
+    pub before: &'r ServerStats,
+    pub now: &'r ServerStats,
+    /// The time between the readings.
+    pub seconds: f64,
+    /// The number of requests that one reading itself causes.
+    pub own_requests: u64,
+}
+
+type Figure = fn(&Readings<'_>) -> Option<f64>;
+
+/// The figures by name. Rates are per second, and stages are in us.
+pub const FIGURES: [(&str, Figure); 11] = [
+    ("requests", |two| two.requests()),
+    ("connections", |two| Some(two.now.connections as f64)),
+    ("outstanding", |two| Some(two.now.outstanding as f64)),
+    ("received_bytes", |two| Some(two.increase("bytes_received_count")? / two.seconds)),
+    ("sent_bytes", |two| Some(two.increase("response_bytes")? / two.seconds)),
+    ("decode", |two| two.mean("stage_decode_us")),
+    ("prepare", |two| two.mean("stage_prepare_us")),
+    ("sync", |two| two.mean("stage_sync_us")),
+    ("quorum", |two| two.mean("stage_quorum_us")),
+    ("apply", |two| two.mean("stage_apply_us")),
+    ("flush", |two| two.mean("stage_flush_us")),
+];
+
+impl Readings<'_> {
+    /// Returns the rate of client requests, or `None` if the member's counters were reset.
+    pub fn requests(&self) -> Option<f64> {
+        let received = self.now.received.checked_sub(self.before.received)?;
+        Some(received.saturating_sub(self.own_requests) as f64 / self.seconds)
+    }
+
+    fn increase(&self, name: &str) -> Option<f64> {
+        Some(metric::<f64>(self.now, name)? - metric::<f64>(self.before, name)?).filter(|increase| *increase >= 0.0)
+    }
+
+    fn mean(&self, name: &str) -> Option<f64> {
+        let count = self.increase(&format!("cnt_{name}")).filter(|count| *count > 0.0)?;
+        Some(self.increase(&format!("sum_{name}"))? / count)
+    }
+}
+
+/// Returns the reading of this server.
+pub fn own_reading(status: &StatusReport) -> ServerStats {
+    let mut metrics = String::new();
+    line(&mut metrics, "", "uptime", status.uptime_ms);
+    families::write_mntr(&status.metrics, &mut metrics);
+    if let Some(ensemble) = &status.replica.ensemble {
+        mntr::ensemble(&mut metrics, ensemble, status.metrics.proposals);
+    }
+    let stats = ServerStats::read(&report::srvr(&status.summary), &metrics, "");
+    if status.mode == Mode::Idle { ServerStats { mode: String::new(), ..stats } } else { stats }
+}
+
+/// Returns a value of `mntr`. With the Prometheus provider, integers also have a decimal point.
+pub fn metric<T: FromStr>(stats: &ServerStats, name: &str) -> Option<T> {
+    stats.monitored.get(name).and_then(|text| text.strip_suffix(".0").unwrap_or(text).parse().ok())
+}
+
+/// Returns the last zxid that a member has applied.
+pub fn zxid(stats: &ServerStats) -> Zxid {
+    Zxid::from_wire(stats.zxid.cast_signed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mean_covers_the_interval_and_is_unknown_after_a_restart() {
+        let reading =
+            |count: u64, sum: u64| ServerStats::read("", &format!("zk_cnt_x\t{count}\nzk_sum_x\t{sum}.0\n"), "");
+        let mean = |before, now| Readings { before: &before, now: &now, seconds: 1.0, own_requests: 0 }.mean("x");
+        assert_eq!(mean(reading(10, 9_000), reading(14, 9_400)), Some(100.0));
+        assert_eq!(mean(reading(10, 9_000), reading(10, 9_000)), None);
+        assert_eq!(mean(reading(10, 9_000), reading(2, 50)), None);
+    }
+}

@@ -1,0 +1,131 @@
+//! The busiest clients and paths of the last minute.
+//!
+//! Each poll adds what the frontends have sampled since the previous poll to a [`TopWindow`]. It sums the samples
+//! over [`WINDOW`] and lists the top [`ROWS_MAX`] of each kind.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
+use std::time::{Duration, Instant};
+
+use ids::SessionId;
+use serde_json::{Value, json};
+use status::top::{BYTES_PER_REQUEST, SAMPLE_INTERVAL, TopSamples, TopSketch, parent};
+
+/// The period over which samples are summed.
+const WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of rows per list.
+const ROWS_MAX: usize = 12;
+/// A path is listed only if it accounts for at least 1/N of the total load.
+const SHARE_MIN_DIVISOR: u64 = 50;
+
+/// The samples of all frontends, one entry per poll.
+#[derive(Default)]
+pub struct TopWindow(VecDeque<(Instant, TopSamples)>);
+
+/// The sampled totals of one path or client.
+#[derive(Clone, Copy, Default, Debug)]
+struct Sum {
+    requests: u64,
+    bytes: u64,
+}
+
+impl Sum {
+    fn weight(self) -> u64 {
+        self.requests + self.bytes / BYTES_PER_REQUEST
+    }
+}
+
+impl std::iter::Sum for Sum {
+    fn sum<I: Iterator<Item = Sum>>(all: I) -> Sum {
+        all.fold(Sum::default(), |sum, one| Sum { requests: sum.requests + one.requests, bytes: sum.bytes + one.bytes })
+    }
+}
+
+type Sums<K> = HashMap<K, Sum>;
+
+impl TopWindow {
+    /// Adds the samples of one poll and drops those outside the window.
+    pub fn add(&mut self, seen: TopSamples, now: Instant) {
+        self.0.push_back((now, seen));
+        // The first entry only marks the start of the window. Its samples are from before that time.
+        while self.0.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= WINDOW) {
+            self.0.pop_front();
+        }
+    }
+
+    /// Returns the top paths and clients, with rates per second.
+    pub fn lists(&self) -> Value {
+        let Some(((first, _), (last, _))) = self.0.front().zip(self.0.back()) else { return Value::Null };
+        let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
+        let (mut paths, mut parents, mut clients) = (Sums::new(), Sums::new(), Sums::new());
+        let mut peers = HashMap::new();
+        for (_, seen) in self.0.iter().skip(1) {
+            sum(&mut paths, &seen.paths, |path| &**path);
+            sum(&mut parents, &seen.parents, |path| &**path);
+            sum(&mut clients, &seen.clients, |client| client.session);
+            peers.extend(seen.clients.entries().iter().map(|load| (load.key.session, load.key.peer)));
+        }
+        let paths = heavy_paths(paths, parents, clients.values().copied().sum());
+        let path = |path: String| json!({ "path": path });
+        let client =
+            |session: SessionId| json!({ "session": session.to_string(), "peer": peers[&session].to_string() });
+        json!({ "paths": lines(paths, seconds, path), "clients": lines(clients, seconds, client) })
+    }
+}
+
+/// Returns the individually busy nodes, plus a `/node/*` entry for each parent whose remaining children are busy
+/// together.
+fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums<String> {
+    let is_heavy = |sum: &Sum| sum.weight() * SHARE_MIN_DIVISOR >= total.weight();
+    let mut heavy = Sums::new();
+    for (path, sum) in paths.into_iter().filter(|(_, sum)| is_heavy(sum)) {
+        if let Some(above) = parent(path).and_then(|parent| parents.get_mut(parent)) {
+            above.requests = above.requests.saturating_sub(sum.requests);
+            above.bytes = above.bytes.saturating_sub(sum.bytes);
+        }
+        heavy.insert(String::from_utf8_lossy(path).into_owned(), sum);
+    }
+    let others = parents.into_iter().filter(|(_, sum)| is_heavy(sum));
+    heavy.extend(others.map(|(path, sum)| (format!("{}/*", String::from_utf8_lossy(path)), sum)));
+    heavy
+}
+
+fn sum<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
+    for load in sketch.entries() {
+        let sum = sums.entry(key(&load.key)).or_default();
+        *sum = [*sum, Sum { requests: load.requests, bytes: load.bytes }].into_iter().sum();
+    }
+}
+
+fn lines<K>(sums: Sums<K>, seconds: f64, show: impl Fn(K) -> Value) -> Vec<Value> {
+    let mut all: Vec<(K, Sum)> = sums.into_iter().collect();
+    all.sort_unstable_by_key(|(_, sum)| Reverse(sum.weight()));
+    let rate = |sampled: u64| (sampled as f64 * f64::from(SAMPLE_INTERVAL) / seconds).round();
+    let line = |(key, sum): (K, Sum)| {
+        let mut line = show(key);
+        line["requests"] = json!(rate(sum.requests));
+        line["bytes"] = json!(rate(sum.bytes));
+        line
+    };
+    all.into_iter().take(ROWS_MAX).map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_light_nodes_are_heavy_together() {
+        let load = |requests| Sum { requests, bytes: requests * 100 };
+        let names: Vec<String> = (0..60).map(|number| format!("/a/{number}")).collect();
+        let mut paths: Sums<&[u8]> = names.iter().map(|name| (name.as_bytes(), load(10))).collect();
+        paths.extend([(&b"/a/hot"[..], load(300)), (&b"/b/one"[..], load(100))]);
+        let parents = Sums::from([(&b"/a"[..], load(900)), (&b"/b"[..], load(100))]);
+        let mut found: Vec<(String, u64)> =
+            heavy_paths(paths, parents, load(1000)).into_iter().map(|(path, sum)| (path, sum.requests)).collect();
+        found.sort();
+        let expected = [("/a/*", 600), ("/a/hot", 300), ("/b/one", 100)];
+        assert_eq!(found, expected.map(|(path, requests)| (path.to_owned(), requests)));
+    }
+}

@@ -1,0 +1,94 @@
+//! Asks the other members for their status, by sending `srvr` or `mntr` to their client ports. ZooKeeper also
+//! answers them.
+//!
+//! Each query is limited by [`POLL_TIMEOUT`], and by [`SRVR_LEN_MAX`] or [`MNTR_LEN_MAX`].
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use client::connect_string::Address;
+use client::members::client_address;
+use client::survey::ServerStats;
+use client::transport;
+use config::Config;
+use ids::Sid;
+use status::status_report::StatusReport;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use zab::config::{EnsembleConfig, MemberSpec};
+
+use crate::own_address;
+
+/// Timeout for one member's response.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum response length. The output of `srvr` is about 300 bytes.
+const SRVR_LEN_MAX: u64 = 4096;
+/// Maximum response length. The output of `mntr` is about 16 KB, plus some lines for each top-level znode.
+const MNTR_LEN_MAX: u64 = 4 << 20;
+
+/// Returns the member list in the tree or, if this member has not had a leader that would store it there, the configured one.
+pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<EnsembleConfig> {
+    let text = match &config.membership {
+        Some(membership) if report.membership.is_empty() => membership.text().into(),
+        _ => String::from_utf8_lossy(&report.membership),
+    };
+    EnsembleConfig::parse(&text).ok()
+}
+
+pub(super) fn members(config: &Config, report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
+    ensemble(config, report).map(|ensemble| ensemble.members().clone()).unwrap_or_default()
+}
+
+/// Returns the client addresses of the other members. A member with the same address as ours is omitted, because the
+/// configuration does not reveal its real address.
+pub(super) fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Address)> {
+    let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else { return Vec::new() };
+    let known = Address { host: "localhost".into(), port: own_address(&config.local).port };
+    let members = members(config, report);
+    let own = members.get(&me).map(|spec| client_address(spec, &known));
+    let others = members.iter().filter(|(sid, _)| **sid != me).map(|(sid, spec)| (*sid, client_address(spec, &known)));
+    others.filter(|(_, address)| Some(address) != own.as_ref()).collect()
+}
+
+/// Queries all members concurrently.
+pub(super) async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<ServerStats>)> {
+    let tasks = members.into_iter().map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
+    let mut answers = Vec::new();
+    for (sid, task) in tasks.collect::<Vec<_>>() {
+        answers.push((sid, task.await.unwrap_or_else(|error| Err(io::Error::other(error)))));
+    }
+    answers
+}
+
+/// Returns one member's summary.
+pub(super) async fn srvr(address: &Address) -> io::Result<ServerStats> {
+    Ok(ServerStats::read(&query(address, "srvr", SRVR_LEN_MAX).await?, "", ""))
+}
+
+/// Returns one member's output of `mntr`, which is a refusal unless its whitelist allows the command.
+pub(super) async fn mntr(address: &Address) -> io::Result<String> {
+    query(address, "mntr", MNTR_LEN_MAX).await
+}
+
+async fn query(address: &Address, command: &str, len_max: u64) -> io::Result<String> {
+    let answer = async {
+        let stream = TcpStream::connect((&*address.host, address.port)).await?;
+        let Some(settings) = transport::settings() else { return send(stream, command, len_max).await };
+        let stream = TlsConnector::from(settings).connect(transport::server_name(&address.host)?, stream).await?;
+        send(stream, command, len_max).await
+    };
+    timeout(POLL_TIMEOUT, answer).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+}
+
+async fn send(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str, len_max: u64) -> io::Result<String> {
+    stream.write_all(command.as_bytes()).await?;
+    let mut answer = Vec::new();
+    stream.take(len_max).read_to_end(&mut answer).await?;
+    if answer.is_empty() {
+        return Err(io::Error::other("connection closed without a response"));
+    }
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}

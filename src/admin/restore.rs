@@ -1,0 +1,187 @@
+//! `POST /commands/restore`: replaces a standalone server's data with an uploaded snapshot.
+//!
+//! The snapshot is checked and saved as the state for the next start. Then the server stops serving, the response is sent, and the
+//! process starts again.
+//!
+//! Invariant: once the new state is saved, the server stops, even if the caller has disconnected. It acknowledges no write to the
+//! old tree after the response.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use codec::java_dir::{read_one, version_dir};
+use config::Config;
+use data_dir::offline::restored;
+use data_dir::recovery::data_paths::is_restore_pending;
+use http_body_util::BodyExt;
+use hyper::StatusCode;
+use hyper::body::Incoming;
+use ids::Zxid;
+use metrics::Counter;
+use output::cause::with_cause;
+use process::signals::StopReason;
+use runtime::blocking::ThreadPool;
+use serde_json::json;
+use status::command::FourLetterCommand;
+use tokio::sync::{OwnedMutexGuard, oneshot, watch};
+use tokio::time::timeout;
+
+use crate::request_log::Entry;
+use crate::{AdminResponse, AdminState, QUERY_TIMEOUT, commands, query_status};
+
+const COMMAND: &str = "restore";
+const UPLOAD_NAME: &str = "received";
+
+/// Ensures that a restore's response is sent after the server stops serving and before it restarts.
+#[derive(Clone, Default)]
+pub struct RestoreGate {
+    /// Held by the restore that is in progress.
+    running: Arc<tokio::sync::Mutex<()>>,
+    /// True once all executors have ended. Each receiver is a response that has not been sent.
+    stopped: watch::Sender<bool>,
+}
+
+/// Delays the restart until it is dropped.
+pub(super) type PendingReply = watch::Receiver<bool>;
+
+impl RestoreGate {
+    /// Signals that the server has stopped serving, and waits up to a few seconds until a restore's response is sent.
+    pub fn on_stopped(&self) {
+        self.stopped.send_replace(true);
+        let deadline = Instant::now() + QUERY_TIMEOUT;
+        while !self.stopped.is_closed() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+/// Why nothing was restored.
+#[derive(Debug, thiserror::Error)]
+enum RestoreError {
+    #[error("restoring is disabled by admin.restore.enabled=false")]
+    Disabled,
+    #[error(
+        "one member of an ensemble cannot be restored alone: stop all members, and run `ringkeeper restore` for each"
+    )]
+    Member,
+    #[error("another restore is running")]
+    Busy,
+    #[error("admin.rateLimiterIntervalInMS allows the next restore in {wait_s} s")]
+    Limited { wait_s: u64 },
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Handles an authorized request. The connection keeps `pending_reply` until it closes.
+pub(super) async fn answer(
+    admin: &AdminState,
+    entry: Entry,
+    body: Incoming,
+    pending_reply: &Mutex<Option<PendingReply>>,
+) -> AdminResponse {
+    let mut stopped = admin.restore_gate.stopped.subscribe();
+    match restore(admin, &entry, body).await {
+        Ok(zxid) => {
+            // `AdminState` owns the sender, so this cannot fail.
+            let _ = stopped.wait_for(|has_stopped| *has_stopped).await;
+            *pending_reply.lock().unwrap_or_else(PoisonError::into_inner) = Some(stopped);
+            commands::success(COMMAND, json!({ "last_zxid": zxid.to_wire() })).with_header("connection", "close")
+        }
+        Err(error) => {
+            let (status, counter) = match error {
+                RestoreError::Disabled => (StatusCode::SERVICE_UNAVAILABLE, None),
+                RestoreError::Member => (StatusCode::NOT_IMPLEMENTED, None),
+                RestoreError::Busy | RestoreError::Limited { .. } => {
+                    (StatusCode::TOO_MANY_REQUESTS, Some(Counter::RestoresLimited))
+                }
+                RestoreError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
+            };
+            counter.into_iter().for_each(|counter| admin.shared.count_admin(counter));
+            entry.failed(&error.to_string());
+            commands::failure(COMMAND, status, &error.to_string())
+        }
+    }
+}
+
+async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
+    let upload = Upload { _running: admit(admin)?, path: version_dir(&admin.config.local.data_dir).join(UPLOAD_NAME) };
+    let idle_max = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
+    receive(&upload.path, body, idle_max).await.map_err(RestoreError::Failed)?;
+    let report = query_status(admin, FourLetterCommand::Srvr).await;
+    let reached = report.ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?.summary.zxid;
+    let (config, stop, entry) = (admin.config.clone(), admin.stop.clone(), entry.clone());
+    let (sender, result) = oneshot::channel();
+    // A large tree takes a while. Unlike this future, the thread is not cancelled when the caller disconnects.
+    let work = move || {
+        let saved = save(&config, &upload.path, reached);
+        if saved.is_ok() {
+            entry.succeeded();
+        }
+        // A failed sync can leave the new state in place. The next start would then discard every write from now on.
+        if saved.is_ok() || is_restore_pending(&config) {
+            stop.set(StopReason::Restored);
+        }
+        drop(upload);
+        drop(sender.send(saved));
+    };
+    ThreadPool::serial("restore").spawn(work).map_err(|error| RestoreError::Failed(error.to_string()))?;
+    result.await.unwrap_or_else(|_| Err("the restore thread failed".to_owned())).map_err(RestoreError::Failed)
+}
+
+/// Checks that a restore may begin, and takes the lock that excludes other restores.
+fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
+    let operators = &admin.config.local.operators;
+    if !operators.restore_enabled {
+        return Err(RestoreError::Disabled);
+    }
+    if admin.config.membership.is_some() {
+        return Err(RestoreError::Member);
+    }
+    let running =
+        Arc::clone(&admin.restore_gate.running).try_lock_owned().ok().filter(|_| admin.stop.reason().is_none());
+    let running = running.ok_or(RestoreError::Busy)?;
+    let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
+    let pause = Duration::from_millis(operators.copy_pause.into());
+    if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
+        return Err(RestoreError::Limited { wait_s: wait.as_secs() + 1 });
+    }
+    *last = Some(Instant::now());
+    Ok(running)
+}
+
+/// The uploaded file, which is removed however the restore ends.
+struct Upload {
+    path: PathBuf,
+    _running: OwnedMutexGuard<()>,
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        // If this fails, the next upload overwrites the file.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<(), String> {
+    let cannot_write = |error: io::Error| format!("cannot write {}: {error}", path.display());
+    let stalled = |_| "the upload stalled for longer than admin.idleTimeout".to_owned();
+    let mut file = File::create(path).map_err(cannot_write)?;
+    while let Some(frame) = timeout(idle_max, body.frame()).await.map_err(stalled)? {
+        let frame = frame.map_err(|error| format!("the upload failed: {}", with_cause(&error)))?;
+        if let Some(bytes) = frame.data_ref() {
+            file.write_all(bytes).map_err(cannot_write)?;
+        }
+    }
+    Ok(())
+}
+
+/// Saves the snapshot as the state for the next start, and returns its zxid.
+fn save(config: &Config, snapshot: &Path, reached: Zxid) -> Result<Zxid, String> {
+    let saved = runtime::run_with_files(restored::restore(config, |options| read_one(snapshot, options, reached)));
+    let found = saved.map_err(|error| with_cause(&error))?.map_err(|error| with_cause(&error))?;
+    Ok(found.tree.last_zxid())
+}

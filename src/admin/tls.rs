@@ -1,0 +1,92 @@
+//! TLS on the admin port, and the subject of a client certificate.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use config::AdminTlsSettings;
+use net::tls::FIRST_BYTE;
+use security::certificates::Certificates;
+use tls::name;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// Timeout of a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of bytes of the first message that are inspected.
+const HELLO_LEN_MAX: usize = 2048;
+
+/// The other end of a connection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Peer {
+    pub address: IpAddr,
+    pub is_tls: bool,
+    pub certificate: Certificate,
+}
+
+/// A peer's client certificate, which the handshake has verified against `ssl.quorum.trustStore`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Certificate {
+    None,
+    /// The client port would reject this certificate, so it gives no identity. Otherwise the members' CA could issue a
+    /// certificate for any client name.
+    AdminPortOnly,
+    /// Its subject is an `x509` identity.
+    Identity(String),
+}
+
+/// The TLS settings of the admin port.
+pub struct AdminTls {
+    /// The configured TLS options.
+    pub rules: AdminTlsSettings,
+    /// The key store and trust store.
+    pub certificates: Certificates,
+    /// The stores of the client port, if it has TLS.
+    pub client_port: Option<Certificates>,
+}
+
+/// An accepted connection, with or without TLS.
+pub(super) enum Stream {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl AdminTls {
+    /// Performs the TLS handshake if the peer starts one.
+    ///
+    /// # Errors
+    /// If TLS is required and the peer sends plaintext, or if the handshake fails.
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
+        let mut first = [0; HELLO_LEN_MAX];
+        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
+        let len = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
+        if len == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if first[0] != FIRST_BYTE {
+            return if self.rules.is_forced {
+                Err(io::ErrorKind::InvalidData.into())
+            } else {
+                Ok(Stream::Plain(stream))
+            };
+        }
+        let acceptor = TlsAcceptor::from(self.certificates.server(&first[..len]));
+        let sealed = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
+        let chain = sealed.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+        self.certificates.check(chain).await.map_err(io::Error::other)?;
+        Ok(Stream::Tls(Box::new(sealed)))
+    }
+
+    /// Returns what the client certificate of a connection proves.
+    pub(super) async fn certificate(&self, stream: &Stream) -> Certificate {
+        let Stream::Tls(stream) = stream else { return Certificate::None };
+        let Some(chain @ [own, ..]) = stream.get_ref().1.peer_certificates() else { return Certificate::None };
+        let is_client = match &self.client_port {
+            Some(certificates) => certificates.verify_client(chain.to_vec()).await.is_ok(),
+            None => true,
+        };
+        name::of(own).filter(|_| is_client).map_or(Certificate::AdminPortOnly, Certificate::Identity)
+    }
+}

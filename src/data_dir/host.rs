@@ -1,0 +1,90 @@
+//! What a server needs from its host besides the [`runtime`]: the disk, the configuration file, and the CPUs.
+//!
+//! The binary uses [`OsHost`]. The simulator implements [`Host`] too, and otherwise runs the same code.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use config::ClientPort;
+use storage::{Disk, OsDisk};
+use tuning::Machine;
+use zab::election::ElectionSettings;
+use zab::settings::ZabLimits;
+
+use crate::recovery::read_ahead::LoadThreads;
+
+/// The host of a server.
+pub trait Host: 'static {
+    /// The file system that holds the data.
+    type Disk: Disk;
+
+    /// Whether other processes can reach the data directories, so that a command must lock them.
+    const NEEDS_LOCKS: bool;
+
+    /// Returns a new handle to the file system, for use on the current executor.
+    fn disk() -> Self::Disk;
+
+    /// Saves a member list in the configuration, as [`config::rewrite`] does. It blocks.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    fn rewrite_config(file: &Path, list: &str, client: ClientPort) -> io::Result<PathBuf>;
+
+    /// Returns the CPUs that the server may use.
+    fn cpus() -> Machine;
+
+    /// Returns the limits that no setting changes.
+    fn limits() -> FixedLimits;
+}
+
+/// Limits that no setting changes. The simulator lowers them, so that short runs reach them.
+#[derive(Clone, Copy, Debug)]
+pub struct FixedLimits {
+    /// How much recent history a member keeps in memory for its learners.
+    pub history_bytes: usize,
+    /// The most log bytes that one read returns for a member that is catching up.
+    pub log_part_bytes: usize,
+    /// How long an election waits for a better vote after a quorum agrees.
+    pub election_settle_ms: i64,
+    /// An upper bound for `ringkeeper.resultBufferMb`.
+    pub result_buffer_bytes_max: usize,
+    /// How many threads load a state.
+    pub load_threads: LoadThreads,
+    /// How many times the size of every slice of work is halved.
+    pub slice_halvings: u32,
+}
+
+/// The operating system.
+pub enum OsHost {}
+
+impl Host for OsHost {
+    type Disk = OsDisk;
+
+    const NEEDS_LOCKS: bool = true;
+
+    fn disk() -> OsDisk {
+        OsDisk::new()
+    }
+
+    fn rewrite_config(file: &Path, list: &str, client: ClientPort) -> io::Result<PathBuf> {
+        config::rewrite(file, list, client)
+    }
+
+    fn cpus() -> Machine {
+        Machine::read()
+    }
+
+    fn limits() -> FixedLimits {
+        FixedLimits {
+            history_bytes: ZabLimits::default().kept_bytes,
+            log_part_bytes: READ_MAX_BYTES,
+            election_settle_ms: ElectionSettings::default().settle_ms,
+            result_buffer_bytes_max: usize::MAX,
+            load_threads: LoadThreads::Two,
+            slice_halvings: 0,
+        }
+    }
+}
+
+/// The maximum size of the entries in one response to `ToLog::Read`. A single entry may exceed it.
+pub const READ_MAX_BYTES: usize = 1 << 20;

@@ -1,0 +1,284 @@
+//! The disk operations of an ensemble member: saving epochs, reading the log back, truncating it, and adopting a
+//! leader's state.
+//!
+//! This is plain async code over any [`Disk`], so both the log role and the simulator can run it. After `open`, the
+//! operations `save`, `truncate`, `begin_state` to `end_state`, and `reload` run one at a time, in the order requested.
+//! `locate` and `read` run concurrently with everything else.
+//!
+//! Invariant: a single write to the register changes both the epochs and the generation, and only after the data that
+//! they refer to is durable. A crash therefore leaves either the old epochs with the old state, or the new epochs with
+//! the new state.
+//!
+//! Appending and syncing belong to `ServerLog` and continue between these operations. An operation that needs exclusive
+//! access locks the mutexes of `ServerLog`.
+
+mod damaged;
+mod members;
+mod reached;
+mod reading;
+mod stage;
+#[cfg(test)]
+mod tests;
+mod truncate;
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use output::cause::with_cause;
+use process::error::RunError;
+use runtime::mutex::{Mutex, MutexGuard};
+use storage::{Disk, Log, Register, RegisterError, SyncError, remove_generation};
+use tree::tree::Tree;
+use zab::outbox::Epochs;
+
+use crate::recovery::data_paths::{DataPaths, EMPTY_GENERATION};
+use crate::recovery::epochs::{EpochRecord, open_register};
+use crate::recovery::generation::{self, RecoveryStats, StoreOptions};
+use crate::recovery::identity::IdentityFile;
+use crate::server_log::ServerLog;
+use members::KnownLists;
+use reading::Readers;
+use stage::Staged;
+
+pub(super) use members::peek_members;
+pub use reading::BACKUP_LINK;
+pub use truncate::Truncation;
+
+/// How long lengthy operations sleep to let other tasks run.
+const YIELD_PAUSE: Duration = Duration::from_micros(1);
+
+/// A member's durable state: its log, snapshots and epochs. Runs one operation at a time, except for reads.
+pub struct MemberStore<D: Disk> {
+    disk: D,
+    /// The paths of the state in use: the current generation, or the empty one if that cannot be read.
+    paths: RefCell<DataPaths>,
+    options: StoreOptions,
+    log: Rc<ServerLog<D>>,
+    /// `None` until there are epochs to save.
+    register: RefCell<Option<Rc<Register<D>>>>,
+    record: Cell<EpochRecord>,
+    is_damaged: Cell<bool>,
+    lists: RefCell<KnownLists>,
+    /// Where the end of the log is recorded.
+    identity: RefCell<Option<IdentityFile<D>>>,
+    /// Held while `identity` is written, and during a truncation.
+    recording: Mutex,
+    /// A state received from another member, stored next to the current one.
+    staged: RefCell<Option<Staged<D>>>,
+    /// The current state's log while entries go to the staged state. It is not written to.
+    parked: RefCell<Option<Rc<Log<D>>>>,
+    /// Generations that still have to be removed: at most one and the empty one, unless removal fails.
+    stale: RefCell<Vec<u64>>,
+    /// Held while stale generations are removed.
+    removing: Mutex,
+    readers: Readers<D>,
+}
+
+/// A failure of the [`MemberStore`] after which the server cannot continue.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MemberStoreError {
+    /// A sync failed, so it is unknown how much of the log is durable.
+    #[error(transparent)]
+    Sync(#[from] SyncError),
+    /// Saving the register failed, so it is unknown which epochs are durable.
+    #[error(transparent)]
+    Register(RegisterError),
+    /// Saving the committed member list failed, so it is unknown which list is durable.
+    #[error("cannot save the member list in {path}")]
+    Members {
+        /// The file.
+        path: PathBuf,
+        /// The error from the operating system.
+        source: io::Error,
+    },
+    /// The state on disk could not be loaded again.
+    #[error(
+        "cannot reload the state from disk. First start this member again, which heals damaged files. The cause: {0}"
+    )]
+    Reload(#[source] RunError),
+}
+
+impl<D: Disk> MemberStore<D>
+where
+    D::Map: Send,
+{
+    /// Loads the state from disk. The caller must hold the directory locks.
+    ///
+    /// # Errors
+    /// If no tree can be built from the files, or the epochs cannot be read.
+    pub async fn open(
+        disk: D,
+        paths: DataPaths,
+        recipe: StoreOptions,
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+        MemberStore::open_generation(disk, paths, recipe, None).await
+    }
+
+    /// Loads the epochs, and the state of the generation that they name or of `substitute`.
+    async fn open_generation(
+        disk: D,
+        paths: DataPaths,
+        recipe: StoreOptions,
+        substitute: Option<u64>,
+    ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
+        let remembered = open_register(&disk, &paths).await.map_err(|error| RunError::Recovery(error.into()))?;
+        let (register, record) = remembered.unzip();
+        if let Some(register) = &register {
+            register.restore_redundancy().await.map_err(|error| RunError::Recovery(error.into()))?;
+        }
+        let record = record.flatten();
+        let paths = paths.with_generation(record.map_or(0, |record| record.generation));
+        let mut stale = Vec::new();
+        for generation in paths.generation.checked_sub(1).into_iter().chain([paths.generation + 1, EMPTY_GENERATION]) {
+            if let Err(error) = remove(&disk, &paths.with_generation(generation)).await {
+                tracing::warn!(generation, "cannot remove a leftover generation: {}", with_cause(&error));
+                stale.push(generation);
+            }
+        }
+        let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
+        let (tree, log, cost, logged_members) = generation::read(&disk, &paths, &recipe).await?;
+        let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
+        let store = MemberStore {
+            disk,
+            paths: RefCell::new(paths),
+            options: recipe,
+            log: Rc::new(ServerLog::new(log)),
+            register: RefCell::new(register.map(Rc::new)),
+            record: Cell::new(record),
+            is_damaged: Cell::new(false),
+            lists: RefCell::new(KnownLists::new(logged_members)),
+            identity: RefCell::default(),
+            recording: Mutex::default(),
+            staged: RefCell::default(),
+            parked: RefCell::default(),
+            stale: RefCell::new(stale),
+            removing: Mutex::default(),
+            readers: Readers::default(),
+        };
+        Ok((store, tree, cost))
+    }
+
+    /// Returns the log. The underlying log is replaced when a state is staged, adopted or reloaded.
+    pub fn log(&self) -> &Rc<ServerLog<D>> {
+        &self.log
+    }
+
+    /// Returns the epochs that this member has promised.
+    pub fn epochs(&self) -> Epochs {
+        self.record.get().epochs
+    }
+
+    /// Returns the paths of the current generation.
+    pub fn paths(&self) -> DataPaths {
+        self.paths.borrow().clone()
+    }
+
+    /// Syncs the log, then saves the epochs.
+    ///
+    /// If `adopt` is set, the same write makes the staged state the current one, and the new snapshot directory is
+    /// returned. The caller should then call [`remove_stale`](MemberStore::remove_stale).
+    ///
+    /// # Errors
+    /// The epochs and the current generation on disk are unknown. The process must exit.
+    ///
+    /// # Panics
+    /// If `adopt` is set and no state is staged.
+    pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, MemberStoreError> {
+        self.log.sync().await?;
+        let before = self.record.get().generation;
+        assert!(!adopt || self.is_staged(), "a state must be completely staged before it is adopted");
+        let record = EpochRecord { epochs, generation: before + u64::from(adopt) };
+        self.register().await?.save(&record.encode()).await.map_err(MemberStoreError::Register)?;
+        self.record.set(record);
+        if !adopt {
+            return Ok(None);
+        }
+        self.staged.take();
+        self.parked.take();
+        let used = std::mem::replace(&mut self.paths.borrow_mut().generation, record.generation);
+        tracing::info!(generation = record.generation, "adopted the leader's state");
+        if self.is_damaged.take() {
+            self.set_aside(before).await;
+        }
+        self.stale.borrow_mut().extend([before].into_iter().chain((used != before).then_some(used)));
+        Ok(Some(self.paths.borrow().snapshots()))
+    }
+
+    async fn register(&self) -> Result<Rc<Register<D>>, MemberStoreError> {
+        let open = self.register.borrow().clone();
+        if let Some(register) = open {
+            return Ok(register);
+        }
+        let path = self.paths.borrow().register();
+        let (register, _) = Register::open(&self.disk, &path).await.map_err(MemberStoreError::Register)?;
+        let register = Rc::new(register);
+        self.register.replace(Some(Rc::clone(&register)));
+        Ok(register)
+    }
+
+    /// Discards any staged state and loads the current state from disk, as at startup.
+    ///
+    /// # Errors
+    /// The state cannot be loaded, or a sync failed. The process must exit.
+    pub async fn reload(&self) -> Result<Tree, MemberStoreError> {
+        let pass = self.log.syncing.lock().await;
+        self.log.sync_locked(&pass).await?;
+        let _purging = self.log.purging.lock().await;
+        self.drop_staged(&pass).await;
+        // Only one log at a time may create segments in a directory.
+        let _preparing = self.log.stop_preparing().await;
+        self.readers.clear();
+        let paths = self.paths();
+        let (tree, log, ..) =
+            generation::read(&self.disk, &paths, &self.options).await.map_err(MemberStoreError::Reload)?;
+        self.switch(Rc::new(log), &pass);
+        Ok(tree)
+    }
+
+    /// Removes generations that have been replaced. A failed removal is retried before another state is staged, and at
+    /// the next start.
+    pub async fn remove_stale(&self) {
+        let _removing = self.removing.lock().await;
+        let stale = self.stale.borrow().clone();
+        for generation in stale {
+            match remove(&self.disk, &self.paths().with_generation(generation)).await {
+                Ok(()) => self.stale.borrow_mut().retain(|&other| other != generation),
+                Err(error) => tracing::warn!(generation, "cannot remove a replaced generation: {}", with_cause(&error)),
+            }
+        }
+    }
+
+    /// Returns the seq and length of each snapshot in the current generation, newest first.
+    async fn snapshots(&self) -> io::Result<Vec<(u64, u64)>> {
+        let dir = self.paths.borrow().snapshots();
+        let entries = self.disk.list(&dir).await?;
+        let found = entries.iter().filter_map(|entry| Some((storage::snapshot::seq_of(&entry.name)?, entry.len)));
+        let mut snapshots: Vec<(u64, u64)> = found.collect();
+        snapshots.sort_unstable_by(|one, other| other.cmp(one));
+        Ok(snapshots)
+    }
+
+    fn switch(&self, log: Rc<Log<D>>, pass: &MutexGuard<'_>) -> Rc<Log<D>> {
+        self.readers.clear();
+        self.log.switch(log, pass)
+    }
+}
+
+/// Removes a generation durably. Succeeds if it does not exist.
+async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::GenerationError> {
+    let (snapshots, log) = (paths.snapshots(), paths.log());
+    for dir in [Some(&snapshots), (log != snapshots).then_some(&log)].into_iter().flatten() {
+        if disk.list(dir).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            continue;
+        }
+        remove_generation(disk, dir).await?;
+        let parent = dir.parent().unwrap_or(Path::new("/"));
+        let fail = |source| storage::GenerationError { doing: "sync the directory", path: parent.to_owned(), source };
+        disk.sync_dir(parent).await.map_err(fail)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! Records in the `identity` file how far a member's log has reached.
+//!
+//! A log whose end was overwritten looks like a shorter log. A member would vote with it, and could win because of its
+//! epoch. The record is in another file, so that the next start detects the loss.
+//!
+//! Invariant: the recorded zxid is durable in the log of the recorded generation. It is lowered before a truncation.
+
+use ids::Zxid;
+use process::error::RunError;
+use runtime::mutex::MutexGuard;
+use storage::Disk;
+
+use super::MemberStore;
+use crate::recovery::identity::{Identity, IdentityFile, LogId};
+
+impl<D: Disk> MemberStore<D>
+where
+    D::Map: Send,
+{
+    /// Lets this store update `identity`. Without this call, nothing is recorded.
+    pub(crate) fn keep_identity(&self, identity: IdentityFile<D>) {
+        self.identity.replace(Some(identity));
+    }
+
+    /// Records the log's durable end, if that has changed and the disk has space.
+    ///
+    /// # Errors
+    /// The disk has failed. The process must exit.
+    pub async fn record_durable_end(&self) -> Result<(), RunError> {
+        let recording = self.recording.lock().await;
+        // The log in use must be the one that the register names.
+        if self.is_damaged() || self.staged.borrow().is_some() || self.register.borrow().is_none() {
+            return Ok(());
+        }
+        match self.record_reached(Zxid::from_u64(self.log.log().durable_seq()), &recording).await {
+            Err(error) if error.is_out_of_space() => Ok(()),
+            recorded => recorded,
+        }
+    }
+
+    /// Records that the current generation's log reaches `reached`.
+    pub(super) async fn record_reached(&self, reached: Zxid, _recording: &MutexGuard<'_>) -> Result<(), RunError> {
+        let Some(mut file) = self.identity.take() else { return Ok(()) };
+        let (known, paths) = (file.identity.clone().unwrap_or_default(), self.paths());
+        // A generation that this process has not found at its start was created by it, with its own salt.
+        let created = LogId { generation: paths.generation, salt: self.options.log_at(&paths).salt };
+        let log = known.log.filter(|log| log.generation == paths.generation).unwrap_or(created);
+        let saved = file.save(&self.disk, Identity { log: Some(log), reached, ..known }).await;
+        self.identity.replace(Some(file));
+        saved
+    }
+}

@@ -1,0 +1,148 @@
+//! Stages another member's state, a snapshot and the log after it, next to the current state until it is adopted.
+//!
+//! 1. `begin_state` creates the empty directories of the next generation.
+//! 2. `add_state` writes the snapshot in pieces.
+//! 3. `end_state` makes the snapshot durable and creates an empty log after it, which receives all further entries.
+//! 4. `MemberStore::save` with `adopt` makes it the current state.
+//!
+//! Invariant: while a state is staged, the current state is not changed and its log is not written.
+
+use std::rc::Rc;
+
+use ids::Zxid;
+use output::cause::with_cause;
+use runtime::mutex::MutexGuard;
+use storage::{Disk, GenerationError, Log, LogOptions, OpenError, SnapshotError, SnapshotWriter, prepare_generation};
+
+use super::{MemberStore, MemberStoreError, remove};
+use crate::recovery::data_paths::DataPaths;
+
+/// A state that has not been adopted yet.
+pub(super) enum Staged<D: Disk> {
+    /// Its snapshot is being written.
+    Writing { zxid: Zxid, writer: Box<SnapshotWriter<D>> },
+    /// Its snapshot is complete and durable, and new entries go to its log.
+    Ready,
+}
+
+/// Why a state could not be staged.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StageError {
+    #[error(transparent)]
+    Generation(#[from] GenerationError),
+    /// Files of the previous generation are still there.
+    #[error("cannot remove an older generation")]
+    Stale,
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Open(OpenError),
+}
+
+impl<D: Disk> MemberStore<D>
+where
+    D::Map: Send,
+{
+    /// Starts staging another member's snapshot at `zxid`, discarding any previously staged state. A failure to write
+    /// it is reported by `end_state`.
+    ///
+    /// # Errors
+    /// A sync failed. The process must exit.
+    pub async fn begin_state(&self, zxid: Zxid) -> Result<(), MemberStoreError> {
+        let pass = self.log.syncing.lock().await;
+        self.log.sync_locked(&pass).await?;
+        self.drop_staged(&pass).await;
+        drop(pass);
+        match self.begin_stage(zxid).await {
+            Ok(writer) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer: Box::new(writer) }))),
+            Err(error) => tracing::error!("cannot write the leader's state: {}", with_cause(&error)),
+        }
+        Ok(())
+    }
+
+    async fn begin_stage(&self, zxid: Zxid) -> Result<SnapshotWriter<D>, StageError> {
+        self.remove_stale().await;
+        if !self.stale.borrow().is_empty() {
+            return Err(StageError::Stale);
+        }
+        let next = self.next_paths();
+        prepare_generation(&self.disk, &next.snapshots()).await?;
+        if next.log() != next.snapshots() {
+            prepare_generation(&self.disk, &next.log()).await?;
+        }
+        Ok(SnapshotWriter::create(self.disk.clone(), &next.snapshots(), zxid.to_u64()).await?)
+    }
+
+    /// Adds a piece of the snapshot's body. If this fails, or staging was not started, `end_state` reports it.
+    pub async fn add_state(&self, bytes: &[u8]) {
+        let Some(Staged::Writing { zxid, mut writer }) = self.staged.take() else { return };
+        match writer.write(bytes).await {
+            Ok(()) => drop(self.staged.replace(Some(Staged::Writing { zxid, writer }))),
+            Err(error) => {
+                tracing::error!("cannot write the leader's state: {}", with_cause(&error));
+                writer.abandon().await;
+                self.remove_next().await;
+            }
+        }
+    }
+
+    /// Completes the snapshot and directs new entries to an empty log after it. Returns whether that succeeded. If not,
+    /// nothing is staged.
+    ///
+    /// # Errors
+    /// A sync failed. The process must exit.
+    pub async fn end_state(&self, metadata: &[u8]) -> Result<bool, MemberStoreError> {
+        let Some(Staged::Writing { zxid, writer }) = self.staged.take() else { return Ok(false) };
+        let log = match self.end_stage(zxid, *writer, metadata).await {
+            Ok(log) => log,
+            Err(error) => {
+                tracing::error!("cannot write the leader's state: {}", with_cause(&error));
+                self.remove_next().await;
+                return Ok(false);
+            }
+        };
+        let pass = self.log.syncing.lock().await;
+        self.log.sync_locked(&pass).await?;
+        let _purging = self.log.purging.lock().await;
+        let before = self.switch(Rc::new(log), &pass);
+        self.parked.replace(Some(before));
+        self.staged.replace(Some(Staged::Ready));
+        Ok(true)
+    }
+
+    async fn end_stage(&self, zxid: Zxid, writer: SnapshotWriter<D>, metadata: &[u8]) -> Result<Log<D>, StageError> {
+        writer.finish(metadata).await?;
+        let options = LogOptions { may_create_after_snapshot: true, ..self.options.log_at(&self.next_paths()) };
+        let opened = Log::open(self.disk.clone(), options, zxid.to_u64(), |_, _| Ok(()), |_, _| ()).await;
+        let (log, _) = opened.map_err(StageError::Open)?;
+        Ok(log)
+    }
+
+    /// Returns whether a staged state is ready to be adopted.
+    pub(super) fn is_staged(&self) -> bool {
+        matches!(*self.staged.borrow(), Some(Staged::Ready))
+    }
+
+    /// Discards the staged state, if any. New entries go to the current state's log again.
+    pub(super) async fn drop_staged(&self, pass: &MutexGuard<'_>) {
+        let Some(staged) = self.staged.take() else { return };
+        if let Staged::Writing { writer, .. } = staged {
+            writer.abandon().await;
+        }
+        if let Some(log) = self.parked.take() {
+            drop(self.switch(log, pass));
+        }
+        self.remove_next().await;
+    }
+
+    fn next_paths(&self) -> DataPaths {
+        self.paths().with_generation(self.record.get().generation + 1)
+    }
+
+    /// Removes the staged files. Any that remain are removed when another state is staged, or at the next start.
+    async fn remove_next(&self) {
+        if let Err(error) = remove(&self.disk, &self.next_paths()).await {
+            tracing::warn!("cannot remove a state that was not adopted: {}", with_cause(&error));
+        }
+    }
+}

@@ -1,0 +1,522 @@
+//! Tests of `MemberStore` on an in-memory disk: its results, and what remains after a crash.
+//!
+//! A state is identified by its sessions: transaction z creates session z.
+
+mod crash;
+mod damage;
+
+use std::io;
+use std::path::PathBuf;
+
+use codec::snapshot::Encoder;
+use futures_lite::future::{block_on, poll_once, zip};
+use ids::{Epoch, SessionId, Xid, Zxid};
+use storage::mem::Call;
+use storage::{LogOptions, MemDisk, SnapshotWriter};
+use tree::tree::TreeOptions;
+use tree::txn::{Txn, TxnOp};
+use zab::message::LinkId;
+use zab::sync::LogLookup;
+
+use super::*;
+use crate::recovery::read_ahead::LoadThreads;
+use crate::snapshot;
+
+const SEGMENT_LEN: u64 = 64 << 10;
+
+fn paths(is_one_disk: bool) -> DataPaths {
+    let log_base = if is_one_disk { "/data" } else { "/log" };
+    DataPaths { base: "/data".into(), log_base: log_base.into(), generation: 0 }
+}
+
+fn recipe(segment_len: u64) -> StoreOptions {
+    let options = LogOptions { record_len_max: 12 << 10, ..LogOptions::new("", 7) };
+    let log = options.with_segment_len(segment_len);
+    StoreOptions { log, tree: TreeOptions::default(), seed: 7, threads: LoadThreads::One, part_max_bytes: 1 << 20 }
+}
+
+/// Returns a disk with the directories that a server creates when it takes its locks.
+fn new_disk() -> MemDisk {
+    let disk = MemDisk::without_history();
+    block_on(async {
+        for dir in ["/data", "/log"] {
+            disk.create_dir(Path::new(dir)).await.unwrap();
+        }
+    });
+    disk
+}
+
+fn open_at(disk: &MemDisk, is_one_disk: bool) -> (MemberStore<MemDisk>, Tree) {
+    let opened = block_on(MemberStore::open(disk.clone(), paths(is_one_disk), recipe(SEGMENT_LEN)));
+    let (store, tree, _) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
+    (store, tree)
+}
+
+fn open(disk: &MemDisk) -> (MemberStore<MemDisk>, Tree) {
+    open_at(disk, false)
+}
+
+fn zxid(epoch: u32, counter: u32) -> Zxid {
+    Zxid::new(Epoch::new(epoch), counter)
+}
+
+fn epochs(accepted: u32, current: u32) -> Epochs {
+    Epochs { accepted: Epoch::new(accepted), current: Epoch::new(current), ..Epochs::default() }
+}
+
+fn txn(zxid: Zxid) -> Txn {
+    let op = TxnOp::CreateSession { timeout_ms: 1000 };
+    Txn { session: SessionId::new(zxid.to_u64() as i64), cxid: Xid::new(0), zxid, time: 0, op, digest: None }
+}
+
+fn append(store: &MemberStore<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
+    for zxid in zxids {
+        let mut entry = Vec::new();
+        codec::txn::encode(&txn(zxid), &mut entry);
+        store.log().append(zxid, &entry).unwrap();
+    }
+}
+
+fn append_synced(store: &MemberStore<MemDisk>, zxids: impl IntoIterator<Item = Zxid>) {
+    append(store, zxids);
+    block_on(store.log().sync()).unwrap();
+}
+
+/// Returns the zxids with these counters in epoch 1.
+fn first(counters: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = Zxid> {
+    counters.map(|counter| zxid(1, counter))
+}
+
+fn sessions(tree: &Tree) -> Vec<Zxid> {
+    let mut found: Vec<Zxid> =
+        tree.sessions().map(|(session, _)| Zxid::from_u64(session.to_i64().unsigned_abs())).collect();
+    found.sort_unstable();
+    found
+}
+
+/// Returns the tree that results from these transactions.
+fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
+    let mut tree = Tree::new(7, TreeOptions::default());
+    for zxid in zxids {
+        tree.apply(&txn(zxid), &mut tree::effects::Effects::without_changes());
+    }
+    tree
+}
+
+/// Returns the body and metadata of a snapshot of `tree`.
+fn snapshot_of(tree: &mut Tree) -> (Vec<u8>, Vec<u8>) {
+    let head = tree.begin_snapshot();
+    let mut encoder = Encoder::new(head.sessions);
+    assert!(tree.snapshot_step(10_000, |item| snapshot::encode(item, &mut encoder)).done);
+    encoder.end();
+    (encoder.bytes().to_vec(), snapshot::metadata(&head).to_vec())
+}
+
+/// Writes a snapshot of the member's own state, as housekeeping does.
+fn write_snapshot(disk: &MemDisk, store: &MemberStore<MemDisk>, tree: &mut Tree) {
+    let (body, metadata) = snapshot_of(tree);
+    block_on(async {
+        let dir = store.paths().snapshots();
+        let mut writer = SnapshotWriter::create(disk.clone(), &dir, tree.last_zxid().to_u64()).await.unwrap();
+        writer.write(&body).await.unwrap();
+        writer.finish(&metadata).await.unwrap();
+    });
+}
+
+/// Stages a leader's state, and returns whether that succeeded.
+fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
+    let (body, metadata) = snapshot_of(tree);
+    block_on(async {
+        store.begin_state(tree.last_zxid()).await.unwrap();
+        for piece in body.chunks(7) {
+            store.add_state(piece).await;
+        }
+        store.end_state(&metadata).await.unwrap()
+    })
+}
+
+fn truncate(store: &MemberStore<MemDisk>, last: Zxid) -> Option<Tree> {
+    let cut = block_on(store.truncate(last, true)).unwrap()?;
+    assert_eq!(cut.kept, last);
+    Some(*cut.tree.expect("the tree was requested"))
+}
+
+fn snapshot_path(last: Zxid) -> PathBuf {
+    paths(false).snapshots().join(storage::snapshot::name(last.to_u64()))
+}
+
+#[test]
+fn epochs_are_derived_from_the_log_without_a_register() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    assert_eq!(store.epochs(), epochs(0, 0));
+    append_synced(&store, [zxid(4, 1)]);
+    let (store, _) = open(&disk);
+    assert_eq!(store.epochs(), Epochs { origin: store.epochs().origin, ..epochs(4, 4) });
+    assert!(store.epochs().origin.decided().is_some(), "existing data has a decided ensemble id");
+    assert!(disk.bytes(&store.paths().register()).is_none(), "nothing was promised yet");
+}
+
+#[test]
+fn epochs_survive_a_crash() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append(&store, first(1..=3));
+    assert_eq!(block_on(store.save(epochs(5, 1), false)).unwrap(), None);
+    let (store, tree) = open(&disk.crash());
+    assert_eq!(store.epochs(), epochs(5, 1));
+    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "entries appended before the save are durable too");
+}
+
+#[test]
+fn a_failed_save_of_epochs_is_fatal() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    block_on(store.save(epochs(1, 1), false)).unwrap();
+    disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
+    assert!(matches!(block_on(store.save(epochs(2, 1), false)), Err(MemberStoreError::Register(_))));
+    assert!(block_on(store.save(epochs(2, 1), false)).is_err(), "the register stays closed");
+    assert_eq!(open(&disk.crash()).0.epochs(), epochs(1, 1));
+}
+
+#[test]
+fn a_record_of_another_format_is_refused() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    block_on(async {
+        let register = store.register().await.unwrap();
+        register.save(&[9; 17]).await.unwrap();
+    });
+    let refused = block_on(MemberStore::open(disk, paths(false), recipe(SEGMENT_LEN))).map(|_| ()).unwrap_err();
+    assert!(refused.to_string().contains("format 9"), "{refused}");
+}
+
+#[test]
+fn an_adopted_state_replaces_the_old_one() {
+    for is_one_disk in [false, true] {
+        let disk = new_disk();
+        let (store, _) = open_at(&disk, is_one_disk);
+        append_synced(&store, first(1..=3));
+        assert!(stage(&store, &mut tree_of([zxid(2, 8), zxid(2, 9)])));
+        append_synced(&store, [zxid(2, 10)]);
+        let snapshot_dir = block_on(store.save(epochs(2, 2), true)).unwrap();
+        assert_eq!(snapshot_dir, Some("/data/history-1".into()));
+        block_on(store.remove_stale());
+        append_synced(&store, [zxid(2, 11)]);
+        let (again, tree) = open_at(&disk.crash(), is_one_disk);
+        assert!(sessions(&tree).into_iter().eq((8..=11).map(|counter| zxid(2, counter))));
+        assert_eq!((again.epochs(), again.paths().generation), (epochs(2, 2), 1));
+        let is_left =
+            disk.paths().iter().any(|path| path.starts_with("/data/snapshots") || path.starts_with("/log/log"));
+        assert!(!is_left, "{:?}", disk.paths());
+    }
+}
+
+#[test]
+fn another_state_is_staged_over_one_that_was_not_adopted() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+    append_synced(&store, [zxid(2, 2)]);
+    assert!(stage(&store, &mut tree_of([zxid(3, 1)])));
+    block_on(store.save(epochs(3, 3), true)).unwrap();
+    let (again, tree) = open(&disk.crash());
+    assert_eq!(sessions(&tree), [zxid(3, 1)]);
+    assert_eq!(again.paths().generation, 1);
+}
+
+#[test]
+fn a_reload_discards_the_staged_state() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+    append(&store, [zxid(2, 2)]);
+    let tree = block_on(store.reload()).unwrap();
+    assert!(sessions(&tree).into_iter().eq(first(1..=3)));
+    append_synced(&store, first(4..=4));
+    let (store, tree) = open(&disk.crash());
+    assert!(sessions(&tree).into_iter().eq(first(1..=4)));
+    assert_eq!(store.paths().generation, 0);
+    assert!(!disk.paths().iter().any(|path| path.to_string_lossy().contains("history")), "{:?}", disk.paths());
+}
+
+#[test]
+fn a_state_that_cannot_be_written_changes_nothing() {
+    for (call, skips) in [(Call::Write, 0..3), (Call::Rename, 0..2), (Call::Allocate, 0..1), (Call::Open, 0..3)] {
+        for skip in skips {
+            let disk = new_disk();
+            let (store, _) = open(&disk);
+            append_synced(&store, first(1..=3));
+            disk.fail(call, skip, 1, io::ErrorKind::StorageFull);
+            assert!(!stage(&store, &mut tree_of([zxid(2, 1)])), "{call:?} {skip}");
+            append_synced(&store, first(4..=4));
+            let (_, tree) = open(&disk.crash());
+            assert!(sessions(&tree).into_iter().eq(first(1..=4)), "{call:?} {skip}");
+            assert!(stage(&store, &mut tree_of([zxid(2, 1)])), "a retry succeeds");
+        }
+    }
+}
+
+#[test]
+fn truncation_returns_the_tree_at_that_zxid() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=9));
+    for last in [2, 4, 7] {
+        write_snapshot(&disk, &store, &mut tree_of(first(1..=last)));
+    }
+    let tree_at_5 = truncate(&store, zxid(1, 5)).expect("the truncation is possible");
+    assert!(sessions(&tree_at_5).into_iter().eq(first(1..=5)));
+    assert_eq!(tree_at_5.last_zxid(), zxid(1, 5));
+    assert!(disk.bytes(&snapshot_path(zxid(1, 7))).is_none(), "this snapshot contains truncated transactions");
+    assert!(disk.bytes(&snapshot_path(zxid(1, 4))).is_some());
+    append_synced(&store, [zxid(2, 1)]);
+    let (_, tree) = open(&disk.crash());
+    assert!(sessions(&tree).into_iter().eq(first(1..=5).chain([zxid(2, 1)])));
+}
+
+#[test]
+fn the_log_can_be_truncated_back_to_its_base_snapshot() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    assert!(stage(&store, &mut tree_of([zxid(1, 5)])));
+    block_on(store.save(epochs(1, 1), true)).unwrap();
+    append_synced(&store, first(6..=8));
+    assert_eq!(sessions(&truncate(&store, zxid(1, 5)).unwrap()), [zxid(1, 5)]);
+    assert!(truncate(&store, zxid(1, 4)).is_none(), "no snapshot or log covers that zxid");
+}
+
+#[test]
+fn truncation_without_reload_returns_no_tree() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    let cut = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
+    assert!(cut.tree.is_none());
+    assert!(sessions(&open(&disk).1).into_iter().eq(first(1..=2)));
+}
+
+#[test]
+fn an_impossible_truncation_changes_nothing() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3).chain(first(5..=6)));
+    write_snapshot(&disk, &store, &mut tree_of(first(1..=2)));
+    let before = disk.paths();
+    assert!(truncate(&store, zxid(1, 4)).is_none(), "no such record");
+    assert!(truncate(&store, zxid(1, 7)).is_none(), "beyond the end");
+    disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
+    assert!(truncate(&store, zxid(1, 3)).is_none(), "the only snapshot is damaged: the next start would refuse");
+    assert_eq!(disk.paths(), before);
+    disk.corrupt(&snapshot_path(zxid(1, 2)), |bytes| bytes[4200] ^= 1);
+    let (_, tree) = open(&disk);
+    assert!(sessions(&tree).into_iter().eq(first(1..=3).chain(first(5..=6))));
+}
+
+/// Returns a store whose log spans several segments, the first of which were purged.
+fn purged() -> (MemDisk, MemberStore<MemDisk>) {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    for counter in 1..=30 {
+        // Large entries, so that a segment holds only a few.
+        store.log().append(zxid(1, counter), &[7; 10_000]).unwrap();
+        block_on(store.log().sync()).unwrap();
+        block_on(store.log().log().prepare_next()).unwrap();
+    }
+    store.log().request_purge(zxid(1, 20).to_u64());
+    block_on(store.log().purge());
+    assert!(store.log().log().oldest() > 0);
+    (disk, store)
+}
+
+#[test]
+fn a_purged_log_is_not_truncated_without_a_snapshot() {
+    let (_disk, store) = purged();
+    assert!(truncate(&store, zxid(1, 25)).is_none());
+}
+
+#[test]
+fn truncation_cancels_a_purge_that_relied_on_a_removed_snapshot() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    block_on(store.log().log().prepare_next()).unwrap();
+    write_snapshot(&disk, &store, &mut tree_of(first(1..=3)));
+    store.log().request_purge(zxid(1, 3).to_u64());
+    // After the truncation the log continues in a new segment. The purge would remove the first one, which holds all
+    // the data.
+    assert!(truncate(&store, zxid(1, 2)).is_some());
+    append_synced(&store, [zxid(2, 1)]);
+    block_on(store.log().purge());
+    let (_, tree) = open(&disk);
+    assert!(sessions(&tree).into_iter().eq(first(1..=2).chain([zxid(2, 1)])));
+}
+
+#[test]
+fn truncation_waits_for_a_sync_in_flight() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    append(&store, first(4..=4));
+    disk.hold_syncs();
+    let mut sync = Box::pin(store.log().sync());
+    let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
+    block_on(async {
+        assert!(poll_once(&mut sync).await.is_none());
+        assert!(poll_once(&mut cut).await.is_none());
+        disk.release_syncs();
+        let (synced, cut) = zip(sync, cut).await;
+        assert_eq!(synced.unwrap().upto, zxid(1, 4));
+        assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
+    });
+    assert_eq!(store.log().log().last_seq(), zxid(1, 2).to_u64());
+}
+
+#[test]
+fn truncation_waits_for_segment_preparation() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    disk.hold_syncs();
+    let mut prepare = Box::pin(store.log().prepare_next());
+    block_on(async {
+        assert!(poll_once(&mut prepare).await.is_none());
+        let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
+        assert!(poll_once(&mut cut).await.is_none());
+        disk.release_syncs();
+        let (prepared, cut) = zip(prepare, cut).await;
+        assert!(prepared.is_some_and(|made| made.is_ok()));
+        assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
+    });
+}
+
+#[test]
+fn locate_finds_the_neighbours_of_a_zxid() {
+    let (_disk, store) = purged();
+    let located = |at| block_on(store.locate(at));
+    let oldest = Zxid::from_u64(store.log().log().oldest());
+    let found = |floor, next| LogLookup { floor: Some(floor), next, is_long: false };
+    assert_eq!(located(zxid(1, 25)), found(zxid(1, 25), Some(zxid(1, 26))));
+    assert_eq!(
+        located(oldest),
+        found(oldest, Some(zxid(1, oldest.counter() + 1))),
+        "everything after the oldest zxid is available"
+    );
+    assert_eq!(located(zxid(1, oldest.counter() - 1)).floor, None);
+    assert_eq!(located(zxid(1, 99)), found(zxid(1, 30), None));
+}
+
+/// Returns a store with 6 MiB of log.
+fn long() -> (MemDisk, MemberStore<MemDisk>) {
+    let disk = new_disk();
+    let opened = block_on(MemberStore::open(disk.clone(), paths(false), recipe(16 << 20)));
+    let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
+    for counter in 1..=600 {
+        store.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
+    }
+    block_on(store.log().sync()).unwrap();
+    (disk, store)
+}
+
+#[test]
+fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
+    let (disk, store) = long();
+    let is_long = |counter| block_on(store.locate(zxid(1, counter))).is_long;
+    assert!(!is_long(1), "there is no snapshot to send instead");
+    write_snapshot(&disk, &store, &mut tree_of(first(1..=2)));
+    assert!(is_long(1));
+    assert!(!is_long(300), "3 MiB of log are always sent");
+    let path = snapshot_path(zxid(1, 2));
+    disk.corrupt(&path, |bytes| bytes.resize(20 << 20, 0));
+    assert!(!is_long(1), "a snapshot of 20 MiB is longer");
+}
+
+#[test]
+fn the_log_is_read_part_by_part() {
+    let (_disk, store) = long();
+    let (mut after, mut reads) = (zxid(1, 10), 0);
+    while after < zxid(1, 590) {
+        let entries = block_on(store.read(LinkId(1), after, zxid(1, 590))).unwrap();
+        assert!(entries.iter().map(|(_, entry)| entry.len()).sum::<usize>() <= crate::host::READ_MAX_BYTES);
+        for (zxid, _) in &entries {
+            assert_eq!(zxid.counter(), after.counter() + 1);
+            after = *zxid;
+        }
+        reads += 1;
+        assert_eq!(
+            store.readers.len(),
+            usize::from(after < zxid(1, 590)),
+            "a reader is cached until it reaches its end"
+        );
+    }
+    assert_eq!((after, reads), (zxid(1, 590), 6));
+    assert_eq!(block_on(store.read(LinkId(1), zxid(1, 600), zxid(1, 700))), Some(Vec::new()));
+}
+
+#[test]
+fn cached_readers_are_bounded_and_dropped_with_their_log() {
+    let (_disk, store) = long();
+    for link in 0..20 {
+        block_on(store.read(LinkId(link), zxid(1, 1), zxid(1, 600))).unwrap();
+    }
+    assert_eq!(store.readers.len(), 8);
+    let entries = block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))).unwrap();
+    assert_eq!(entries[0].0, zxid(1, 8), "a read at another position starts a new cursor");
+    assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+    assert_eq!(store.readers.len(), 0);
+    assert_eq!(block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))), None, "the new log does not reach back");
+}
+
+#[test]
+fn purged_entries_cannot_be_read() {
+    let (_disk, store) = purged();
+    assert_eq!(block_on(store.read(LinkId(1), zxid(1, 1), zxid(1, 30))), None);
+    let entries = block_on(store.read(LinkId(1), zxid(1, 28), zxid(1, 30))).unwrap();
+    assert_eq!(entries.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(), [zxid(1, 29), zxid(1, 30)]);
+}
+
+fn log_path(store: &MemberStore<MemDisk>) -> PathBuf {
+    store.paths().log().join(storage::segment::name(1))
+}
+
+/// Regression test: without a snapshot on disk, `locate` does not notice that the log is unreadable, so the learner
+/// reconnected forever.
+#[test]
+fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
+    let (disk, store) = long();
+    disk.lose_page(&log_path(&store), 3 << 20);
+    let (mut after, last) = (zxid(1, 10), zxid(1, 600));
+    assert_eq!(block_on(store.locate(after)).floor, Some(after));
+    while let Some(entries) = block_on(store.read(LinkId(1), after, last)) {
+        after = entries.last().expect("the damage is before the end").0;
+    }
+    assert!(after > zxid(1, 100), "what is before the damage is sent: {after}");
+    for at in [zxid(1, 10), after, zxid(1, 590)] {
+        assert_eq!(block_on(store.locate(at)).floor, None, "{at}");
+    }
+    assert!(truncate(&store, zxid(1, 590)).is_none(), "a member that cannot truncate is also sent a snapshot");
+    append_synced(&store, [zxid(1, 601)]);
+}
+
+#[test]
+fn startup_works_around_an_unreadable_page_or_reports_it() {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    append_synced(&store, first(1..=3));
+    for last in [2, 3] {
+        write_snapshot(&disk, &store, &mut tree_of(first(1..=last)));
+    }
+    disk.lose_page(&snapshot_path(zxid(1, 3)), 4096);
+    let (_, tree) = open(&disk);
+    assert!(sessions(&tree).into_iter().eq(first(1..=3)), "recovered from the previous snapshot and the log");
+    disk.lose_page(&log_path(&store), 4096);
+    let error = block_on(MemberStore::open(disk.clone(), paths(false), recipe(SEGMENT_LEN)))
+        .err()
+        .expect("no readable state remains");
+    assert!(
+        error.to_string().contains("segment.0000000000000001 at byte 4096: the disk cannot read this page"),
+        "{error}"
+    );
+}

@@ -1,0 +1,82 @@
+//! Damage that only an in-memory disk can produce: unreadable blocks, and crashes while a damaged state is replaced.
+
+use storage::disk::BLOCK;
+
+use super::*;
+use crate::recovery::damage::describe;
+
+/// The last transaction of the test's state, which fills more than one segment.
+const LAST: u32 = 1500;
+
+/// Returns a disk with two snapshots, and a log that has been idle.
+fn filled_disk() -> MemDisk {
+    let disk = new_disk();
+    let (store, _) = open(&disk);
+    for counter in 1..=LAST {
+        if !store.log().log().has_room() {
+            block_on(store.log().log().prepare_next()).unwrap();
+        }
+        append_synced(&store, [zxid(1, counter)]);
+    }
+    for upto in [100, 700] {
+        write_snapshot(&disk, &store, &mut tree_of(first(1..=upto)));
+    }
+    block_on(store.save(epochs(2, 1), false)).unwrap();
+    block_on(store.log().mark()).unwrap();
+    disk
+}
+
+/// Returns the epochs and the last zxid on `disk`, or `None` if a start reports damage.
+fn state_on(disk: &MemDisk) -> Option<(Epochs, Zxid)> {
+    match block_on(MemberStore::open(disk.clone(), paths(false), recipe(SEGMENT_LEN))) {
+        Ok((store, tree, _)) => Some((store.epochs(), tree.last_zxid())),
+        Err(error) => {
+            assert!(describe(&error).is_some(), "{error}");
+            None
+        }
+    }
+}
+
+#[test]
+fn an_unreadable_block_is_harmless_or_reported_as_damage() {
+    let disk = filled_disk();
+    let (mut harmless, mut reported) = (0, 0);
+    for path in disk.paths() {
+        for offset in (0..disk.bytes(&path).unwrap().len()).step_by(BLOCK) {
+            let damaged = disk.copy();
+            damaged.lose_page(&path, offset as u64);
+            let state = state_on(&damaged);
+            assert!(
+                state.is_none_or(|state| state == (epochs(2, 1), zxid(1, LAST))),
+                "{path:?} at {offset}: {state:?}"
+            );
+            *(if state.is_some() { &mut harmless } else { &mut reported }) += 1;
+        }
+    }
+    println!("unreadable blocks: {harmless} harmless, {reported} reported");
+    assert!(harmless > 10 && reported > 10, "{harmless} harmless, {reported} reported");
+}
+
+#[test]
+fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
+    let disk = filled_disk();
+    let segment = disk.paths().into_iter().find(|path| path.ends_with(storage::segment::name(2))).unwrap();
+    disk.corrupt(&segment, |bytes| bytes[BLOCK + 100] ^= 1);
+    let (damaged, disk) = (disk.bytes(&segment), crash::recorded(&disk));
+    let (store, tree, _) =
+        block_on(MemberStore::open_damaged(disk.clone(), paths(false), recipe(SEGMENT_LEN))).unwrap();
+    assert_eq!((store.epochs(), tree.last_zxid()), (epochs(2, 1), Zxid::ZERO));
+    // The first leader fails during the transfer.
+    assert!(stage(&store, &mut tree_of([zxid(1, 9)])));
+    assert_eq!(block_on(store.reload()).unwrap().last_zxid(), Zxid::ZERO);
+    assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
+    block_on(store.save(epochs(2, 2), true)).unwrap();
+    disk.note(1);
+    block_on(store.remove_stale());
+    assert_eq!(disk.bytes(&Path::new("/log/damaged").join(segment.file_name().unwrap())), damaged);
+    assert!(!disk.paths().iter().any(|path| path.starts_with("/log/log") || path.starts_with("/log/history-empty")));
+    disk.images(|image| match state_on(&image.disk) {
+        Some(state) => assert_eq!(state, (epochs(2, 2), zxid(2, 1)), "{} operations", image.ops),
+        None => assert_eq!(image.noted, 0, "{} operations", image.ops),
+    });
+}

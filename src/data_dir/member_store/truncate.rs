@@ -1,0 +1,190 @@
+//! Truncates the log, and the state with it, when a new leader does not have the last transactions of this member.
+//!
+//! 1. Sync everything that was appended.
+//! 2. Check that the truncation is possible, and load the tree that will remain.
+//! 3. Durably remove the snapshots beyond the truncation point.
+//! 4. Truncate the log.
+//!
+//! Invariant: nothing is changed until it is certain what will remain. Later snapshots are removed before the log is
+//! truncated, because they contain the removed transactions and would bring them back (ZOOKEEPER-1549).
+
+use std::io;
+use std::path::PathBuf;
+
+use ids::Zxid;
+use output::cause::with_cause;
+use process::error::RunError;
+use storage::{Disk, DiskMap, LoadError, Log, ReadError, SnapshotError, SnapshotReader, TruncateError};
+use tree::tree::Tree;
+
+use super::{MemberStore, MemberStoreError, YIELD_PAUSE};
+use crate::recovery::load;
+use crate::recovery::replay::{CatchUpError, catch_up};
+
+/// The result of a successful truncation.
+#[derive(Debug)]
+pub struct Truncation {
+    /// The last zxid that remains in the log.
+    pub kept: Zxid,
+    /// The tree at that zxid, if it was requested.
+    pub tree: Option<Box<Tree>>,
+}
+
+/// Why the log was not truncated. The state is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CannotTruncate {
+    /// Another state is staged, and its log is the active one.
+    #[error("another state is staged")]
+    Staged,
+    /// The log has no record with that zxid, or does not reach back that far.
+    #[error("the log has no such record; the previous one is {floor:#x}")]
+    NoSuchRecord {
+        /// The highest seq at or below the requested one.
+        floor: u64,
+    },
+    /// No usable snapshot would remain, and the log does not reach back to the beginning.
+    #[error("there is no earlier snapshot from which the log continues")]
+    NoBaseSnapshot,
+    /// The remaining state would end at a different zxid.
+    #[error("the remaining state would end at {at}")]
+    WrongEnd {
+        /// The zxid at which it would end.
+        at: Zxid,
+    },
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    CatchUp(CatchUpError),
+    #[error("cannot {doing} {path}: {source}")]
+    Io { doing: &'static str, path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Log(TruncateError),
+    #[error(transparent)]
+    Identity(RunError),
+}
+
+impl<D: Disk> MemberStore<D>
+where
+    D::Map: Send,
+{
+    /// Truncates the log after `last` and removes every later snapshot. If `reload` is set, also loads the tree at
+    /// `last`.
+    ///
+    /// Returns `None`, leaving the state unchanged, if the log cannot be truncated exactly there. No snapshot may be
+    /// written or purged during the call.
+    ///
+    /// # Errors
+    /// It is unknown how much of the log is durable. The process must exit.
+    pub async fn truncate(&self, last: Zxid, reload: bool) -> Result<Option<Truncation>, MemberStoreError> {
+        let pass = self.log.syncing.lock().await;
+        self.log.sync_locked(&pass).await?;
+        let _purging = self.log.purging.lock().await;
+        match self.try_truncate(last, reload).await {
+            Ok(tree) => Ok(Some(Truncation { kept: last, tree: tree.map(Box::new) })),
+            Err(CannotTruncate::Log(TruncateError::Sync(error))) => Err(error.into()),
+            Err(error) => {
+                tracing::warn!(%last, "cannot truncate the log: {}", with_cause(&error));
+                Ok(None)
+            }
+        }
+    }
+
+    async fn try_truncate(&self, last: Zxid, reload: bool) -> Result<Option<Tree>, CannotTruncate> {
+        if self.staged.borrow().is_some() {
+            return Err(CannotTruncate::Staged);
+        }
+        let log = self.log.log();
+        let floor = log.locate_async(last.to_u64()).await?.at_or_below;
+        if floor != last.to_u64() {
+            return Err(CannotTruncate::NoSuchRecord { floor });
+        }
+        let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
+        let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
+        let recording = self.recording.lock().await;
+        self.record_reached(last, &recording).await.map_err(CannotTruncate::Identity)?;
+        // A requested purge relied on a snapshot that may be removed now.
+        self.log.cancel_purges();
+        self.readers.clear();
+        self.remove_above(last, &snapshots).await?;
+        let _preparing = self.log.finish_preparing().await;
+        let truncated = log.truncate_after(last.to_u64()).await;
+        // A read during the waits above may have cached entries that are now removed.
+        self.readers.clear();
+        let truncated = truncated.map_err(CannotTruncate::Log)?;
+        assert_eq!(truncated.last_seq, last.to_u64(), "`locate` found a record with this seq");
+        Ok(tree)
+    }
+
+    /// Checks that a usable state will remain after the truncation. Returns its tree if `reload` is set.
+    async fn check_remaining_state(
+        &self,
+        log: &Log<D>,
+        last: Zxid,
+        snapshots: &[(u64, u64)],
+        reload: bool,
+    ) -> Result<Option<Tree>, CannotTruncate> {
+        let kept = snapshots.iter().map(|(seq, _)| *seq).filter(|seq| *seq <= last.to_u64());
+        let mut base = (kept.clone().next().is_none() && log.oldest() == 0)
+            .then(|| reload.then(|| Tree::new(self.options.seed, self.options.tree)));
+        for seq in kept.take_while(|seq| *seq >= log.oldest()) {
+            match self.check_snapshot(seq, reload).await {
+                Ok(tree) => {
+                    base = Some(tree);
+                    break;
+                }
+                Err(error) => tracing::error!("{}; falling back to the previous snapshot", with_cause(&error)),
+            }
+        }
+        let Some(mut tree) = base.ok_or(CannotTruncate::NoBaseSnapshot)? else { return Ok(None) };
+        let rest = async || self.disk.rest(YIELD_PAUSE).await;
+        catch_up(log, &mut tree, last, rest).await.map_err(CannotTruncate::CatchUp)?;
+        match tree.last_zxid() {
+            at if at == last => Ok(Some(tree)),
+            at => Err(CannotTruncate::WrongEnd { at }),
+        }
+    }
+
+    /// Verifies a snapshot, and returns its tree if `reload` is set.
+    async fn check_snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
+        let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
+        let failed = |doing, source| SnapshotError::Io { doing, path: path.clone(), source };
+        let map = self.disk.map_async(&path).await.map_err(|source| failed("map", source))?;
+        if !reload {
+            let path = path.clone();
+            let verify = move || read_to_end(SnapshotReader::new(map, &path)?);
+            return self.disk.unblock(verify).await.map_err(|source| failed("read", source))?.map(|()| None);
+        }
+        // The thread that keeps a tree must also allocate it (see `read_ahead`).
+        let mut reader = SnapshotReader::new(map, &path)?;
+        let loaded = load::load(&mut reader, self.options.seed, self.options.tree, self.options.threads, |_, _| ());
+        let tree = loaded.map_err(|error| match error {
+            LoadError::Read(error) => error,
+            LoadError::Refused(source) => SnapshotError::Refused { path, source },
+        })?;
+        read_to_end(reader).map(|()| Some(tree))
+    }
+
+    async fn remove_above(&self, last: Zxid, snapshots: &[(u64, u64)]) -> Result<(), CannotTruncate> {
+        let dir = self.paths.borrow().snapshots();
+        let mut is_changed = false;
+        for (seq, _) in snapshots.iter().filter(|(seq, _)| *seq > last.to_u64()) {
+            let removed = self.disk.remove(&dir.join(storage::snapshot::name(*seq))).await;
+            removed.map_err(|source| self.io("remove a snapshot in", source))?;
+            is_changed = true;
+        }
+        if is_changed {
+            self.disk.sync_dir(&dir).await.map_err(|source| self.io("sync", source))?;
+        }
+        Ok(())
+    }
+
+    fn io(&self, doing: &'static str, source: io::Error) -> CannotTruncate {
+        CannotTruncate::Io { doing, path: self.paths.borrow().snapshots(), source }
+    }
+}
+
+/// Verifies the chunks of a snapshot that have not been read yet.
+fn read_to_end<M: DiskMap>(mut reader: SnapshotReader<M>) -> Result<(), SnapshotError> {
+    while reader.next_chunk()?.is_some() {}
+    Ok(())
+}

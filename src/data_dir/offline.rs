@@ -1,0 +1,8 @@
+//! Operations on data that no server has open.
+
+pub mod detach;
+pub mod export;
+pub mod import;
+pub mod owner;
+pub mod restored;
+pub mod survivor;

@@ -1,0 +1,100 @@
+//! Turns a file copy of a server's directories into the data of an independent server or ensemble.
+//!
+//! It loads the copy, writes its state as a restore does (`import`), and replaces the copy with the result
+//! (`restored`).
+//!
+//! Invariant: only the configured directories are changed, and never a log that belongs to another dataDir. The files
+//! of the copy are kept.
+
+use std::path::PathBuf;
+
+use config::Config;
+use ids::Zxid;
+use process::error::RunError;
+use storage::OsDisk;
+use tree::tree::Tree;
+
+use super::{import, restored};
+use crate::host::OsHost;
+use crate::recovery::advice::DirAdvice;
+use crate::recovery::data_paths::DataPaths;
+use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
+use crate::recovery::identity::IdentityFile;
+use crate::recovery::{copy, ends_before_snapshot, epochs, lock, open_unchanged, repair, strategy, with_repair_advice};
+
+/// The state that a detached server starts with.
+#[derive(Debug)]
+pub struct Detached {
+    /// Its last transaction.
+    pub last: Zxid,
+    /// Its number of nodes.
+    pub nodes: usize,
+    /// Where the files of the copy are kept.
+    pub replaced: PathBuf,
+}
+
+/// Detaches the data of the server with this configuration from its original. That server must not run.
+///
+/// # Errors
+/// There is no data, the copy is incomplete or damaged, or a directory cannot be used.
+pub async fn detach(config: &Config) -> Result<Detached, RunError> {
+    restored::finish(config)?;
+    let detached = prepare(config).await?;
+    restored::finish(config)?;
+    Ok(detached)
+}
+
+async fn prepare(config: &Config) -> Result<Detached, RunError> {
+    let disk = OsDisk::new();
+    // Check before locking too, because locks are files, and the log directory may be the original's.
+    check(&disk, config).await?;
+    let _locks = lock(&DataPaths::new(config), config)?;
+    let DirCheck { paths, kept, .. } = check(&disk, config).await?;
+    let (advice, known) = (DirAdvice { config, paths: &paths }, kept.identity.clone().unwrap_or_default());
+    if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+        // In a copy of a running member, the log can be older than the record of its end.
+        if !copy::is_copied(&disk, &paths) {
+            return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
+        }
+        tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
+    }
+    let mut tree = load(&disk, advice, &kept).await?;
+    let last = tree.last_zxid();
+    let epochs = epochs::peek(&disk, &paths).map_or([last.epoch(); 2], |epochs| [epochs.accepted, epochs.current]);
+    if last < known.reached_as_standalone() {
+        let mismatch = DirMismatch::OldLog { ends: last, reached: known.reached };
+        return Err(RunError::DataDirectory(advice.on(&mismatch).into()));
+    }
+    let went_on = Some(last.max(known.skip_to));
+    import::write(&OsDisk::new(), &import::begin(config)?, config, &mut tree, epochs, went_on).await?;
+    restored::keep_replaced(&paths)?;
+    restored::commit(config)?;
+    Ok(Detached { last, nodes: tree.node_count(), replaced: restored::replaced(&paths.base) })
+}
+
+/// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
+/// refuses to start if this command is interrupted.
+async fn load(disk: &OsDisk, advice: DirAdvice<'_>, kept: &IdentityFile<OsDisk>) -> Result<Tree, RunError> {
+    match open_unchanged::<OsHost>(disk, advice, kept, strategy(advice.config.local.storage.strategy)).await {
+        Ok((_, tree, _)) => Ok(tree),
+        Err(error) if ends_before_snapshot(&error) => {
+            repair::snapshot_of_copy(disk, advice, kept).await?.ok_or_else(|| with_repair_advice(error, advice))
+        }
+        Err(error) => Err(with_repair_advice(error, advice)),
+    }
+}
+
+async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
+    // A copy of any member may become any member, so the member number is not compared.
+    let standalone = Config { membership: None, ..config.clone() };
+    let finding = dir_check::check(disk, &standalone, &DataPaths::new(config)).await?;
+    let problem = match &finding.mismatch {
+        None if finding.is_new => format!(
+            "there is no data in {}: copy the dataDir and the dataLogDir of the original first",
+            config.local.data_dir.display()
+        ),
+        None | Some(DirMismatch::OlderCopy { .. }) => return Ok(finding),
+        Some(mismatch) => DirAdvice { config, paths: &finding.paths }.on(mismatch),
+    };
+    Err(RunError::DataDirectory(problem.into()))
+}

@@ -1,0 +1,102 @@
+//! Exports a server's data in ZooKeeper's file format, so that ZooKeeper can start from it.
+//!
+//! The tree is recovered as at startup, then written as a ZooKeeper snapshot together with the epoch files.
+//!
+//! Invariant: the snapshot gets its final name last, after it is durable.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use codec::java_dir::{ACCEPTED_EPOCH, CURRENT_EPOCH, SNAPSHOT, VERSION_DIR, has_files};
+use codec::java_file::{RecordedDigest, SnapshotFile};
+use config::Config;
+use ids::{Sid, Zxid};
+use process::error::RunError;
+use tree::tree::Tree;
+use zab::outbox::Epochs;
+
+use super::owner::as_caller;
+use crate::recovery::data_paths::DataPaths;
+use crate::recovery::{Recovery, dir_check, lock, recover, strategy};
+use crate::snapshot::SnapshotBody;
+
+/// The znode that holds a quota on the whole tree.
+const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";
+
+/// The result of an export.
+pub struct Exported {
+    /// The snapshot file.
+    pub snapshot: PathBuf,
+    /// The last transaction in it.
+    pub last: Zxid,
+    /// The number of znodes in it.
+    pub nodes: usize,
+}
+
+/// Writes the data of the server with this configuration to `dir`, for use as ZooKeeper's dataDir. The server must not
+/// be running.
+///
+/// # Errors
+/// If there is no data, `dir` already contains ZooKeeper files, or a directory cannot be used.
+pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
+    let refuse = |text: String| Err(RunError::DataDirectory(text.into()));
+    let paths = DataPaths::new(config);
+    if as_caller(|| has_files(dir)) {
+        return refuse(format!(
+            "{} already contains ZooKeeper files: nothing was changed. Specify an empty directory",
+            dir.display()
+        ));
+    }
+    if dir_check::check(&storage::OsDisk::new(), config, &paths).await?.is_new {
+        return refuse(format!("there is no data in {}", config.local.data_dir.display()));
+    }
+    let _locks = lock(&paths, config)?;
+    let Recovery { mut tree, epochs, .. } = recover(config, &paths, strategy(config.local.storage.strategy)).await?;
+    if tree.get(ROOT_LIMITS).is_some() {
+        return refuse(format!(
+            "ZooKeeper cannot start with a node {ROOT_LIMITS}: delete it while the server runs, and export again"
+        ));
+    }
+    let member = config.membership.as_ref().map(|membership| (membership.my_id, epochs));
+    let written = as_caller(|| write_member_files(dir, member).and_then(|()| write(&mut tree, &dir.join(VERSION_DIR))));
+    let snapshot = written
+        .map_err(|error| RunError::DataDirectory(format!("cannot write to {}: {error}", dir.display()).into()))?;
+    Ok(Exported { snapshot, last: tree.last_zxid(), nodes: tree.node_count() })
+}
+
+/// Writes a member's `myid` and epoch files. Without them, ZooKeeper would derive epochs from the snapshot that may be
+/// lower than the promised ones.
+fn write_member_files(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<()> {
+    let version_dir = dir.join(VERSION_DIR);
+    fs::create_dir_all(&version_dir)?;
+    if let Some((my_id, epochs)) = member {
+        save(&version_dir.join(ACCEPTED_EPOCH), &epochs.accepted.to_u32().to_string())?;
+        save(&version_dir.join(CURRENT_EPOCH), &epochs.current.to_u32().to_string())?;
+        save(&dir.join("myid"), &format!("{}\n", my_id.to_u64()))?;
+    }
+    File::open(version_dir)?.sync_all()?;
+    File::open(dir)?.sync_all()
+}
+
+fn write(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
+    let path = dir.join(format!("{SNAPSHOT}.{:x}", tree.last_zxid().to_u64()));
+    // The temporary name must not start with `snapshot.`, or ZooKeeper would load it.
+    let unfinished = dir.join("exporting");
+    let mut file = SnapshotFile::begin(BufWriter::new(File::create(&unfinished)?))?;
+    let (head, mut body) = SnapshotBody::begin(tree);
+    while let Some(bytes) = body.next_slice() {
+        file.write(bytes)?;
+    }
+    let file = file.finish(RecordedDigest::of(head.zxid, head.digest))?;
+    file.into_inner()?.sync_all()?;
+    fs::rename(&unfinished, &path)?;
+    File::open(dir)?.sync_all()?;
+    Ok(path)
+}
+
+fn save(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}

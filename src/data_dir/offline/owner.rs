@@ -1,0 +1,135 @@
+//! Lets a command that root has started work as the owner of a server's data, so that the server can open the new files.
+//!
+//! The process switches its user before it touches the data, and keeps root as its saved user id. [`as_caller`] returns to root
+//! for the files that the operator has named, such as a backup.
+//!
+//! Nothing is passed to `chown`, because the owner could redirect that call to any file with a symbolic link.
+
+use std::ffi::CString;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use config::Config;
+use nix::unistd::{self, AccessFlags, Gid, Uid, User};
+use process::error::RunError;
+use tuning::shell::quoted;
+
+use crate::recovery::data_paths::DataPaths;
+
+const ROOT: (Uid, Gid) = (Uid::from_raw(0), Gid::from_raw(0));
+
+/// If the process runs as root, switches all its threads to the owner of the data. If there is no data yet, that is the nearest
+/// owner other than root up to `dataDir`, or the owner of the directory in which `dataDir` will be created.
+///
+/// # Errors
+/// The process may not change its user, as in a container without capabilities.
+pub fn switch(config: &Config) -> Result<(), RunError> {
+    let base = DataPaths::new(config).base;
+    let skips_root = !base.exists();
+    let is_skipped = |dir: &Path, uid| uid == 0 && skips_root && is_inside(dir, &config.local.data_dir);
+    let mut existing = base.ancestors().filter_map(|dir| Some((dir, dir.metadata().ok()?)));
+    let nearest = existing.find(|(dir, metadata)| !is_skipped(dir, metadata.uid()));
+    let Some((dir, metadata)) = nearest.filter(|(_, metadata)| Uid::effective().is_root() && metadata.uid() != 0)
+    else {
+        return Ok(());
+    };
+    let uid = Uid::from_raw(metadata.uid());
+    let failed = |error| {
+        let text = format!("cannot switch to user {uid}, who owns {}: {error}; run this as that user", dir.display());
+        RunError::DataDirectory(text.into())
+    };
+    become_user(uid, Gid::from_raw(metadata.gid())).map_err(failed)?;
+    // A copy in root's home directory keeps its owner, but no server can run there as that user.
+    if dir.metadata().is_err() {
+        tracing::warn!("user {uid} owns {} but cannot reach it, so new files will belong to root", dir.display());
+        return set_ids(ROOT).map_err(failed);
+    }
+    tracing::info!("running as user {uid}, who owns {}", dir.display());
+    Ok(())
+}
+
+/// Runs `work` as root if [`switch`] has changed the user. This affects all threads, so no operation on the data may be in
+/// progress.
+///
+/// # Panics
+/// If the kernel refuses a change between the process's own user ids.
+pub fn as_caller<T>(work: impl FnOnce() -> T) -> T {
+    if !has_switched() {
+        return work();
+    }
+    let owner = (Uid::effective(), Gid::effective());
+    set_ids(ROOT).expect("root is the saved user");
+    let result = work();
+    set_ids(owner).expect("root may become any user");
+    result
+}
+
+/// After [`switch`], returns the fix for each `version-2` directory in which the owner cannot replace its data.
+pub fn advice(config: &Config) -> Vec<String> {
+    let DataPaths { base, log_base, .. } = DataPaths::new(config);
+    let mut parents: Vec<PathBuf> = [base, log_base].iter().filter_map(|dir| Some(dir.parent()?.to_owned())).collect();
+    parents.dedup();
+    parents.retain(|dir| has_switched() && unistd::access(dir, AccessFlags::W_OK) == Err(nix::Error::EACCES));
+    let uid = Uid::effective();
+    let fix = |dir: &PathBuf| {
+        format!("user {uid} cannot write to {}; to allow it, run: sudo chown {uid} {}", dir.display(), quoted(dir))
+    };
+    parents.iter().map(fix).collect()
+}
+
+/// Returns a warning if the process runs as root in a data directory that another user owns.
+pub fn foreign_directory_warning(config: &Config) -> Option<String> {
+    directories(config).into_iter().filter(|_| Uid::effective().is_root()).find_map(|(configured, base)| {
+        let mut path = base.ancestors().take_while(|dir| dir.starts_with(configured));
+        let (dir, uid) = path.find_map(|dir| Some((dir, dir.metadata().ok()?.uid())).filter(|(_, uid)| *uid != 0))?;
+        Some(format!(
+            "user {uid} owns {}, but new files belong to root; before a server runs as that user, run: sudo chown -R {uid} {}",
+            dir.display(),
+            quoted(base.parent()?)
+        ))
+    })
+}
+
+/// Returns a warning if there is no data yet, and the process would create it as root.
+pub fn new_data_warning(config: &Config) -> Option<String> {
+    let missing = directories(config).into_iter().filter(|(_, base)| Uid::effective().is_root() && !base.exists());
+    // An existing directory may contain other programs' files.
+    let top = |(configured, base): (&Path, PathBuf)| {
+        Some(quoted(if configured.exists() { base.parent()? } else { configured }).to_string())
+    };
+    let mut dirs: Vec<String> = missing.filter_map(top).collect();
+    dirs.dedup();
+    let fix = format!("sudo chown -R USER {}", dirs.join(" "));
+    (!dirs.is_empty()).then(|| format!("the new data belongs to root; if the server runs as another user, run: {fix}"))
+}
+
+/// Returns `dataDir` and `dataLogDir`, each with the server's own directory in it.
+fn directories(config: &Config) -> [(&Path, PathBuf); 2] {
+    let DataPaths { base, log_base, .. } = DataPaths::new(config);
+    [(&config.local.data_dir, base), (&config.local.data_log_dir, log_base)]
+}
+
+fn is_inside(dir: &Path, parent: &Path) -> bool {
+    dir != parent && dir.starts_with(parent)
+}
+
+/// Switches to `uid` with the groups of its account, or with only `fallback` if it has no account.
+fn become_user(uid: Uid, fallback: Gid) -> nix::Result<()> {
+    let account = User::from_uid(uid).ok().flatten().and_then(|user| Some((CString::new(user.name).ok()?, user.gid)));
+    match &account {
+        Some((name, gid)) => unistd::initgroups(name, *gid)?,
+        None => unistd::setgroups(&[])?,
+    }
+    set_ids((uid, account.map_or(fallback, |(_, gid)| gid)))
+}
+
+/// Sets the real and effective ids. The checks of the directories use `access`, which looks at the real ones.
+fn set_ids((uid, gid): (Uid, Gid)) -> nix::Result<()> {
+    unistd::seteuid(ROOT.0)?;
+    unistd::setresgid(gid, gid, gid)?;
+    unistd::setresuid(uid, uid, ROOT.0)
+}
+
+fn has_switched() -> bool {
+    unistd::getresuid().is_ok_and(|ids| ids.saved.is_root() && !ids.effective.is_root())
+}

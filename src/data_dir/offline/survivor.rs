@@ -1,0 +1,87 @@
+//! Opens the data of a stopped member for `ringkeeper recover`, and saves its new epochs.
+//!
+//! Invariant: only the epochs register is changed, with a single write. A crash leaves either the old epochs and
+//! ensemble id, or the new ones.
+
+use config::{Config, Membership};
+use ids::Zxid;
+use output::cause::with_cause;
+use process::error::RunError;
+use storage::DirLock;
+use zab::electorate::Electorate;
+use zab::outbox::Epochs;
+
+use crate::host::Host;
+use crate::member_list;
+use crate::member_store::MemberStore;
+use crate::recovery::advice::DirAdvice;
+use crate::recovery::data_paths::DataPaths;
+use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
+use crate::recovery::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
+use crate::snapshot::config_in_tree;
+
+/// The data of a stopped member. The member cannot start while this value exists.
+pub struct Survivor<H: Host> {
+    /// Its last transaction.
+    pub last: Zxid,
+    /// Its number of znodes.
+    pub nodes: usize,
+    /// The member lists with which it would start.
+    pub electorate: Electorate,
+    store: MemberStore<H::Disk>,
+    _locks: Vec<DirLock>,
+}
+
+impl<H: Host> Survivor<H> {
+    /// Locks and loads the data of the member with this configuration.
+    ///
+    /// # Errors
+    /// The member is running, has no data, or could not start with its data.
+    pub async fn open(config: &Config, membership: &Membership) -> Result<Self, RunError> {
+        let (disk, paths) = (H::disk(), DataPaths::new(config));
+        // Check before locking too, because locking creates files.
+        if check_directories(&disk, config, &paths).await?.is_new {
+            return Err(no_data(config));
+        }
+        let locks = if H::NEEDS_LOCKS { lock(&paths, config)? } else { Vec::new() };
+        let DirCheck { paths, kept, .. } = check_directories(&disk, config, &paths).await?;
+        let advice = DirAdvice { config, paths: &paths };
+        if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &kept).await {
+            return Err(RunError::DataDirectory(advice.on(&DirMismatch::OldLog { ends, reached }).into()));
+        }
+        let opened = open_unchanged::<H>(&disk, advice, &kept, strategy(config.local.storage.strategy)).await;
+        let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
+        if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
+            return Err(no_data(config));
+        }
+        if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
+            return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
+        }
+        let committed = if config.ensemble.reconfig_enabled { store.committed_members().await? } else { None };
+        let last = member_list::unless_replaced(&disk, config, config_in_tree(&tree));
+        let electorate = Electorate::new(member_list::in_effect(&disk, config, membership, committed), last);
+        Ok(Survivor { last: tree.last_zxid(), nodes: tree.node_count(), electorate, store, _locks: locks })
+    }
+
+    /// Returns the saved epochs.
+    pub fn epochs(&self) -> Epochs {
+        self.store.epochs()
+    }
+
+    /// Replaces the saved epochs, atomically and durably.
+    ///
+    /// # Errors
+    /// The register cannot be written.
+    pub async fn save(&self, epochs: Epochs) -> Result<(), RunError> {
+        let saved = self.store.save(epochs, false).await.map(drop);
+        saved.map_err(|error| RunError::DataDirectory(format!("{}; run the command again", with_cause(&error)).into()))
+    }
+}
+
+fn no_data(config: &Config) -> RunError {
+    let dir = config.local.data_dir.display();
+    let text = format!(
+        "there is no usable data in {dir}: run recover on a member that has data. If no member has any, restore a backup"
+    );
+    RunError::DataDirectory(text.into())
+}

@@ -1,0 +1,284 @@
+//! Error messages that explain what is wrong with the directories and how to fix it.
+//!
+//! The commands in them can be pasted into a shell. They move files aside and never delete anything.
+
+use std::path::Path;
+
+use config::Config;
+use tuning::shell::quoted;
+
+use super::damage;
+use super::data_paths::{DataPaths, is_same_dir};
+use super::dir_check::DirMismatch;
+
+/// Builds the messages for one server's directories.
+#[derive(Clone, Copy)]
+pub struct DirAdvice<'a> {
+    /// The server's configuration.
+    pub config: &'a Config,
+    /// The paths of the current generation.
+    pub paths: &'a DataPaths,
+}
+
+impl DirAdvice<'_> {
+    /// Returns the complete message for a mismatch.
+    pub fn on(self, mismatch: &DirMismatch) -> String {
+        let local = &self.config.local;
+        let (data, log) = (local.data_dir.display(), local.data_log_dir.display());
+        let repair = self.repair_command();
+        match mismatch {
+            DirMismatch::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
+            DirMismatch::SharedLog { original } => self.on_shared_log(original),
+            DirMismatch::OlderCopy { original } => format!(
+                "{data} is a copy of {0}, whose server is running or has later transactions. To use the latest data, set \
+                 dataDir={0} and its dataLogDir. To start an independent server from the copy, leaving the original as it \
+                 is: {1}",
+                original.display(),
+                self.command("detach")
+            ),
+            DirMismatch::CopyWithoutLog { original, log_dir } => self.on_copy_without_log(original, log_dir),
+            DirMismatch::DifferentGeneration => format!(
+                "the data in {data} and the log in {log} belong to different generations: one of them is an \
+                     older copy. Restore the newer one{}",
+                self.or_fetch()
+            ),
+            DirMismatch::LogGone => format!(
+                "{data} holds a server's data, but its log is not in {log}: check that the disk is mounted and \
+                     that dataLogDir is correct. If the log is lost, this command reports what is missing and, after \
+                     you confirm, lets the server start from its newest snapshot: {repair}{}",
+                self.or_fetch()
+            ),
+            DirMismatch::DataGone { last } => {
+                let last = last.as_ref().map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
+                format!(
+                    "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is \
+                         mounted and that dataDir is correct. If the data is lost, this command checks whether the \
+                         log alone is sufficient: {repair}{}",
+                    self.or_fetch()
+                )
+            }
+            DirMismatch::OtherLog => format!(
+                "the log in {log} does not belong to the data in {data}: it is from another server, or from \
+                     before a repair. Replace it with the correct log. If that log is lost, move this one aside and \
+                     repair: {} && {repair}{}",
+                self.move_log_aside(),
+                self.or_fetch()
+            ),
+            DirMismatch::OtherMember { member, me } => {
+                let (member, me, my_id) = (member.to_u64(), me.to_u64(), local.data_dir.join("myid"));
+                format!(
+                    "{data} holds the data of member {member}, but {} contains {me}. If the file was changed by \
+                         mistake, write it back: echo {member} > {}{}",
+                    my_id.display(),
+                    quoted(&my_id),
+                    self.or_fetch()
+                )
+            }
+            DirMismatch::EpochsGone => format!(
+                "{} is missing, so this member does not know what it has promised. Restore the file{}",
+                self.paths.register().display(),
+                self.or_fetch()
+            ),
+            DirMismatch::OldLog { ends, reached } => format!(
+                "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log \
+                     is an older copy, or its end was overwritten. Restore the newer one. If that is lost, this command \
+                     reports what is missing and, after you confirm, lets the server start: {repair}"
+            ),
+        }
+    }
+
+    /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
+    /// that it has acknowledged.
+    pub fn on_damage(self) -> String {
+        let repair = self.repair_command();
+        if damage::can_heal(&storage::OsDisk::new(), self.config, self.paths) {
+            return format!(
+                "Recommended: start this member, which then fetches its state from the others; only if their data is lost \
+                 too, repair it: {repair}"
+            );
+        }
+        match self.fetch_from_others() {
+            Some(fetch) => format!("Recommended: {fetch}; only if their data is lost too, repair it: {repair}"),
+            None => format!("To repair it: {repair}"),
+        }
+    }
+
+    /// Returns the message for a member's file copy whose log ends before its newest snapshot.
+    pub fn on_short_member_copy(self) -> String {
+        let rejoin = self.fetch_from_others().map(|fetch| format!("To rejoin the ensemble: {fetch}; otherwise, to"));
+        format!(
+            "the data in {} is a file copy of a member, and its log ends before the newest snapshot, so it may lack writes \
+             that the member has acknowledged. {} start an independent server or ensemble from that snapshot: {}",
+            self.config.local.data_dir.display(),
+            rejoin.as_deref().unwrap_or("To"),
+            self.command("detach")
+        )
+    }
+
+    fn on_elsewhere(self, data_dir: &Path, log_dir: &Path) -> String {
+        let local = &self.config.local;
+        let lines = |data_dir: &Path, log_dir: &Path| match is_same_dir(data_dir, log_dir) {
+            true => format!("dataDir={} and no dataLogDir", data_dir.display()),
+            false => format!("dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display()),
+        };
+        let file = local.file.as_deref().unwrap_or(Path::new("zoo.cfg"));
+        let mut text = format!(
+            "the configuration has {}, but this server's data is in {} and its log is in {}. Starting with this \
+                 configuration would ignore them. Either change {} to {}",
+            lines(&local.data_dir, &local.data_log_dir),
+            data_dir.display(),
+            log_dir.display(),
+            file.display(),
+            lines(data_dir, log_dir),
+        );
+        if is_same_dir(data_dir, &local.data_dir) {
+            let from = DataPaths::within(data_dir, log_dir).with_generation(self.paths.generation).log();
+            text.push_str(&format!(
+                ", or move the log while the server is stopped: {}",
+                self.move_log(&from, &self.paths.log())
+            ));
+        }
+        text
+    }
+
+    fn on_shared_log(self, original: &Path) -> String {
+        let local = &self.config.local;
+        let (data, log, other) = (local.data_dir.display(), local.data_log_dir.display(), original.display());
+        let text = format!(
+            "the log in {log} belongs to the server with dataDir={other}, not to the data in {data}. If {data} is a copy, \
+             copy the log directory too, and set dataLogDir to that copy"
+        );
+        match is_same_dir(original, &local.data_log_dir) {
+            // The log shares its directory with the old data, so that directory cannot be renamed.
+            true => {
+                let identity = DataPaths::within(original, original).identity();
+                format!(
+                    "{text}. If {data} replaces that dataDir, and was copied after its server had stopped, leave the log in \
+                     place and release it: mv -T {} {}",
+                    quoted(&identity),
+                    quoted(unused_sibling(&identity))
+                )
+            }
+            false => format!("{text}. If {data} replaces {other}, stop that server and rename its dataDir"),
+        }
+    }
+
+    fn on_copy_without_log(self, original: &Path, log_dir: &Path) -> String {
+        let from = DataPaths::within(original, log_dir).with_generation(self.paths.generation).log();
+        let to = quoted(self.paths.log());
+        format!(
+            "{} is a copy of {}, but its log in {} was not copied. Copy it too: mkdir -p {to} && cp -p {}/segment.* {to}",
+            self.config.local.data_dir.display(),
+            original.display(),
+            log_dir.display(),
+            quoted(from)
+        )
+    }
+
+    /// Returns the message for a member whose data lists `members`, none of which is in its configuration.
+    pub fn on_other_members(self, members: &str) -> String {
+        format!(
+            "the data in {} lists members at other addresses than the configuration ({members}), and with reconfigEnabled=true \
+             this server may connect to them. If that list is right, write it into the configuration. If the data is a copy \
+             for a new ensemble, run this on each new member: {}",
+            self.config.local.data_dir.display(),
+            self.command("detach")
+        )
+    }
+
+    /// Returns the command that moves a log. After generation 0 it moves only the segments, because the directory may
+    /// also hold snapshots.
+    fn move_log(self, from: &Path, to: &Path) -> String {
+        let parent = to.parent().map_or(String::new(), quoted);
+        let (from, to) = (quoted(from), quoted(to));
+        match self.paths.generation {
+            0 => format!("mkdir -p {parent} && mv -T {from} {to}"),
+            _ => format!("mkdir -p {to} && mv {from}/segment.* {to}"),
+        }
+    }
+
+    fn move_log_aside(self) -> String {
+        let log = self.paths.log();
+        self.move_log(&log, &unused_sibling(&log))
+    }
+
+    /// Returns the command that repairs this server's directories.
+    pub fn repair_command(self) -> String {
+        self.command("repair")
+    }
+
+    /// Returns the command line that runs the subcommand `words` with this server's configuration.
+    pub fn command(self, words: &str) -> String {
+        let local = &self.config.local;
+        if let Some(file) = &local.file {
+            return format!("ringkeeper {words} {}", quoted(file));
+        }
+        // Name the directories explicitly, so that the command works from any working directory and without the
+        // server's options.
+        let mut command = format!("ringkeeper {words} -DdataDir={}", quoted(&local.data_dir));
+        if local.data_log_dir != local.data_dir {
+            command.push_str(&format!(" -DdataLogDir={}", quoted(&local.data_log_dir)));
+        }
+        command
+    }
+
+    /// What is better for a member than to go on with what it has.
+    pub fn fetch_from_others(self) -> Option<String> {
+        self.config.membership.as_ref()?;
+        let mut bases = vec![&self.paths.base];
+        bases.extend(self.paths.has_separate_log_dir().then_some(&self.paths.log_base));
+        let moves: Vec<String> =
+            bases.iter().map(|base| format!("mv -T {} {}", quoted(base), quoted(unused_sibling(base)))).collect();
+        Some(format!(
+            "if the other members are healthy and up to date, let this one fetch its state from them by \
+                 starting it without data: {}",
+            moves.join(" && ")
+        ))
+    }
+
+    /// Returns the resync advice as a suffix for a command. The semicolon keeps that command intact if both are pasted.
+    fn or_fetch(self) -> String {
+        self.fetch_from_others().map_or(String::new(), |text| format!("; or better, {text}"))
+    }
+}
+
+/// Returns an unused name next to `path`.
+pub(crate) fn unused_sibling(path: &Path) -> std::path::PathBuf {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let names = (1..).map(|number| path.with_file_name(format!("{name}.aside-{number}")));
+    names.into_iter().find(|path| !path.exists()).expect("an unbounded sequence has an unused name")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: without a configuration file, the command used the default directories instead of this
+    /// server's.
+    #[test]
+    fn the_repair_command_names_the_directories_if_there_is_no_config_file() {
+        let mut config = config::load(None, &[]).unwrap().config;
+        (config.local.data_dir, config.local.data_log_dir) = ("/my data".into(), "/log".into());
+        let paths = DataPaths::new(&config);
+        let advice = DirAdvice { config: &config, paths: &paths };
+        assert_eq!(advice.repair_command(), "ringkeeper repair -DdataDir='/my data' -DdataLogDir=/log");
+    }
+
+    /// A repair makes a member lose writes that it has acknowledged.
+    #[test]
+    fn a_member_with_a_damaged_log_is_advised_to_resync_before_repairing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, data_dir) = (dir.path().join("zoo.cfg"), dir.path().display());
+        std::fs::write(dir.path().join("myid"), "1").unwrap();
+        for (members, is_sent_to_others) in [("", false), ("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n", true)] {
+            std::fs::write(&file, format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}"))
+                .unwrap();
+            let config = config::load(Some(&file), &[]).unwrap().config;
+            let paths = DataPaths::new(&config);
+            let text = DirAdvice { config: &config, paths: &paths }.on_damage();
+            let repair = text.find("ringkeeper repair ").expect("repair is offered as a last resort");
+            let is_first = text.find("let this one fetch its state").is_some_and(|fetch| fetch < repair);
+            assert_eq!(is_first, is_sent_to_others, "{text}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Recognises data that was copied or restored from another server, so that it does not disturb the original.
+//!
+//! Invariant: no file of the original is written or locked.
+//!
+//! Copies made below the file system, such as volume snapshots, are not detected. They look like the original after a
+//! power failure.
+
+use std::fs;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use config::{Config, Membership};
+use ids::Zxid;
+use storage::Disk;
+use storage::lock::LOCK_NAME;
+use tree::tree::{CONFIG, Tree};
+use zab::config::EnsembleConfig;
+
+use super::data_paths::{DataPaths, is_same_dir};
+use super::identity::Identity;
+use crate::member_list;
+use crate::member_store::peek_members;
+use crate::snapshot::config_in_tree;
+
+/// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
+pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
+    let named = Identity::peek(disk, &DataPaths::within(log_dir, log_dir).owner()).map(|owner| owner.other_dir);
+    let uses_the_log = |dir: &PathBuf| {
+        let identity = Identity::peek(disk, &DataPaths::within(dir, dir).identity());
+        identity.is_some_and(|identity| is_same_dir(&identity.other_dir, log_dir))
+    };
+    let candidates = named.into_iter().chain([log_dir.to_owned()]);
+    candidates.filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, data_dir)).find(uses_the_log)
+}
+
+/// Returns whether a process on this host is known to hold the lock of `data_dir`.
+///
+/// It reads the kernel's list of locks, because trying the lock could keep that server from starting.
+pub fn is_in_use(data_dir: &Path) -> bool {
+    let lock = DataPaths::within(data_dir, data_dir).base.join(LOCK_NAME);
+    let (Ok(pid), Ok(metadata)) = (fs::read_to_string(&lock), lock.metadata()) else { return false };
+    // A line is `1: FLOCK  ADVISORY  WRITE <pid> <major>:<minor>:<inode> 0 EOF`.
+    let (holder, inode) = (format!(" {} ", pid.trim()), format!(":{} ", metadata.ino()));
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    locks.lines().any(|line| line.contains("FLOCK") && line.contains(&holder) && line.contains(&inode))
+}
+
+/// Returns whether the data directory was copied since a server last started in it.
+pub fn is_copied(disk: &impl Disk, paths: &DataPaths) -> bool {
+    let path = paths.stamp();
+    let recorded = disk.read_text(&path).ok().filter(|text| text.ends_with(b"\n"));
+    recorded.zip(creation_time(disk, &path)).is_some_and(|(recorded, actual)| recorded != actual.as_bytes())
+}
+
+/// Writes the stamp's own creation time into it, which a copy of the file does not keep.
+pub async fn stamp(disk: &impl Disk, paths: &DataPaths) {
+    let path = paths.stamp();
+    let is_recorded = |birth: &String| disk.read_text(&path).is_ok_and(|recorded| recorded == birth.as_bytes());
+    let write = async {
+        if !disk.exists(&path) {
+            disk.write_text(&path, "").await?;
+        }
+        match creation_time(disk, &path).filter(|birth| !is_recorded(birth)) {
+            Some(birth) => disk.write_text(&path, &birth).await,
+            None => Ok(()),
+        }
+    };
+    // A server must also start on a full disk. Without a stamp, a copy is simply checked as strictly as its original.
+    if let Err(error) = write.await {
+        tracing::debug!(path = %path.display(), "cannot write the stamp: {error}");
+    }
+}
+
+/// Returns the creation time of a file as a line of text, or its inode number if the file system records none.
+fn creation_time(disk: &impl Disk, path: &Path) -> Option<String> {
+    let metadata = disk.metadata(path).ok()?;
+    Some(format!("{}\n", metadata.created.map_or(metadata.inode.into(), |time| time.as_nanos())))
+}
+
+/// Empties `/zookeeper/config`, as on a new server. A member writes its own list there before it serves.
+pub fn clear_members(tree: &mut Tree) {
+    if tree.get(CONFIG).is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty())) {
+        tree.set_config("", Zxid::ZERO, 0);
+    }
+}
+
+/// Returns the member list stored in `tree` if it has no address in common with the configured one.
+pub fn other_members(config: &Config, tree: &Tree) -> Option<String> {
+    text_if_disjoint(config.membership.as_ref()?, &*config_in_tree(tree)?)
+}
+
+fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<String> {
+    let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
+    // Every member may list itself as 0.0.0.0, so ignore wildcards as long as there are other addresses to compare.
+    let has_names = membership.members.iter().any(|member| !is_wildcard(&member.host));
+    let mut addresses = stored.members().values().flat_map(|member| &member.addresses);
+    let is_shared = addresses.any(|address| {
+        let mut configured = membership.members.iter().filter(|member| !has_names || !is_wildcard(&member.host));
+        configured
+            .any(|member| member.host.eq_ignore_ascii_case(&address.host) && member.quorum_port == address.quorum_port)
+    });
+    (!is_shared && !stored.members().is_empty()).then(|| stored.to_text().replace('\n', " "))
+}
+
+/// Returns the same as [`other_members`], if the member would adopt that list and has another address in it.
+///
+/// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take effect.
+/// So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
+pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
+    members_in_tree_to_dial(disk, config, tree).or_else(|| {
+        // The tree has no list before the first snapshot or reconfiguration.
+        let (membership, stored) = (config.membership.as_ref()?, peek_members(disk, &DataPaths::new(config)));
+        let stored = member_list::unless_replaced(disk, config, stored)
+            .filter(|list| list.member(membership.my_id).is_some())?;
+        text_if_disjoint(membership, &stored)
+    })
+}
+
+fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
+    let (membership, stored) = (config.membership.as_ref()?, config_in_tree(tree)?);
+    let is_adopted = config.ensemble.reconfig_enabled && stored.version() > membership.version;
+    let paths = DataPaths::new(config);
+    let is_replaced = member_list::replaces(disk, membership, &paths, stored.version()) && !is_copied(disk, &paths);
+    other_members(config, tree).filter(|_| is_adopted && !is_replaced && stored.member(membership.my_id).is_some())
+}

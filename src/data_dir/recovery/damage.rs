@@ -1,0 +1,48 @@
+//! Decides whether a member that cannot load its state fetches it from the ensemble, instead of exiting.
+
+use config::Config;
+use process::error::RunError;
+use rustix::io::Errno;
+use storage::{Disk, OpenError, SnapshotError};
+
+use super::data_paths::DataPaths;
+use super::epochs;
+use crate::member_list;
+use crate::member_store::peek_members;
+
+/// Describes the damaged or missing files that `error` reports, without the error's advice on repairing them. Returns
+/// `None` for errors that need an operator, such as wrong permissions or a newer format.
+pub fn describe(error: &RunError) -> Option<String> {
+    let RunError::Recovery(cause) = error else { return None };
+    cause.downcast_ref().and_then(describe_log).or_else(|| cause.downcast_ref().and_then(describe_snapshots))
+}
+
+fn describe_log(error: &OpenError) -> Option<String> {
+    Some(match error {
+        OpenError::Corrupt { path, offset, reason } => format!("{} at byte {offset}: {reason}", path.display()),
+        OpenError::Missing { path } => format!("{} is missing", path.display()),
+        OpenError::Gap { dir, .. } => format!("the log in {} begins after the newest readable snapshot", dir.display()),
+        _ => return None,
+    })
+}
+
+fn describe_snapshots(error: &SnapshotError) -> Option<String> {
+    match error {
+        SnapshotError::NoneReadable { causes, .. } => {
+            Some(causes.iter().map(describe_snapshots).collect::<Option<Vec<String>>>()?.join("; "))
+        }
+        SnapshotError::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::IO) => Some(error.to_string()),
+        SnapshotError::Damaged { .. } | SnapshotError::Refused { .. } => Some(error.to_string()),
+        _ => None,
+    }
+}
+
+/// Returns whether other members have this server's data, and can elect a leader without it.
+pub fn can_heal(disk: &impl Disk, config: &Config, paths: &DataPaths) -> bool {
+    let Some(membership) = &config.membership else { return false };
+    let members = member_list::in_effect(disk, config, membership, peek_members(disk, paths));
+    // Data that comes from a standalone server or a restore exists nowhere else until a leader has sent it to others.
+    let is_replicated =
+        epochs::peek(disk, paths).is_some_and(|epochs| epochs.current.to_u32() > 0 && epochs.seed().is_none());
+    is_replicated && members.verifier().is_quorum(|sid| sid != membership.my_id)
+}

@@ -1,0 +1,143 @@
+//! The locations of a server's files, for each generation.
+//!
+//! ```text
+//! <base>/committed-members          the member list in effect; only with reconfigEnabled
+//! <base>/epochs                     register of epochs; exists once the server has been an ensemble member
+//! <base>/identity                   which member owns the data, and which log belongs to it
+//! <base>/member-list[.saved]        the configured member lists, to detect edits; only with reconfigEnabled
+//! <base>/stamp                      detects whether the directory was copied since the last start
+//! <log base>/owner                  location of the data, if the two bases differ
+//! <base>/snapshots <log base>/log   generation 0
+//! <base>.importing                  an import that is in progress or was interrupted
+//! <base>/history-<n>                generation n: snapshots, and the log if both bases are the same
+//! <log base>/history-<n>            generation n: the log, if the bases differ
+//! <both bases>/history-empty        the empty state of a member that waits to replace a damaged one
+//! <both bases>/damaged              the files of the last damaged state that was replaced
+//! ```
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use config::Config;
+use storage::generation_dir;
+
+/// The generation of the empty state that a damaged member runs on. The register never names it.
+pub const EMPTY_GENERATION: u64 = u64::MAX;
+
+/// The name of the file that stores the committed member list.
+pub(crate) const COMMITTED_MEMBERS: &str = "committed-members";
+
+/// The paths of one generation. They are under ZooKeeper's `version-2`, in a subdirectory that ZooKeeper ignores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DataPaths {
+    /// The base directory for snapshots.
+    pub base: PathBuf,
+    /// The base directory for the log, which may be on another disk.
+    pub log_base: PathBuf,
+    /// The generation number. It increases whenever this server adopts a leader's state.
+    pub generation: u64,
+}
+
+impl DataPaths {
+    /// Returns the paths of generation 0 in the configured directories.
+    pub fn new(config: &Config) -> DataPaths {
+        DataPaths::within(&config.local.data_dir, &config.local.data_log_dir)
+    }
+
+    /// Returns the paths of generation 0 in the given directories.
+    pub fn within(data_dir: &Path, data_log_dir: &Path) -> DataPaths {
+        let below = |dir: &Path| dir.join("version-2").join("ringkeeper");
+        DataPaths { base: below(data_dir), log_base: below(data_log_dir), generation: 0 }
+    }
+
+    /// Returns the paths of generation 0, with snapshots and log under the same `base`.
+    pub fn in_one(base: PathBuf) -> DataPaths {
+        DataPaths { log_base: base.clone(), base, generation: 0 }
+    }
+
+    /// Returns the directory that an import fills and then renames to `base`.
+    pub fn import_dir(&self) -> PathBuf {
+        self.base.with_extension("importing")
+    }
+
+    /// Returns the same paths for another generation.
+    #[must_use]
+    pub fn with_generation(&self, generation: u64) -> DataPaths {
+        DataPaths { generation, ..self.clone() }
+    }
+
+    /// Returns the snapshot directory.
+    pub fn snapshots(&self) -> PathBuf {
+        match self.generation {
+            0 => self.base.join("snapshots"),
+            EMPTY_GENERATION => self.base.join("history-empty"),
+            number => generation_dir(&self.base, number),
+        }
+    }
+
+    /// Returns the log directory.
+    pub fn log(&self) -> PathBuf {
+        match self.generation {
+            0 => self.log_base.join("log"),
+            EMPTY_GENERATION => self.log_base.join("history-empty"),
+            number => generation_dir(&self.log_base, number),
+        }
+    }
+
+    /// Returns the directories to which damaged snapshots and a damaged log are moved.
+    pub fn set_aside(&self) -> [PathBuf; 2] {
+        [self.base.join("damaged"), self.log_base.join("damaged")]
+    }
+
+    /// Returns the register file with the epochs and the generation number. All generations share it.
+    pub fn register(&self) -> PathBuf {
+        self.base.join("epochs")
+    }
+
+    /// Returns the file that stores the committed member list. All generations share it.
+    pub fn committed_members(&self) -> PathBuf {
+        self.base.join(COMMITTED_MEMBERS)
+    }
+
+    /// Returns the file that records the configured member list.
+    pub fn member_list(&self) -> PathBuf {
+        self.base.join("member-list")
+    }
+
+    /// Returns the file that stores the data's identity.
+    pub fn identity(&self) -> PathBuf {
+        self.base.join("identity")
+    }
+
+    /// Returns the file that detects whether the directory was copied since the last start.
+    pub fn stamp(&self) -> PathBuf {
+        self.base.join("stamp")
+    }
+
+    /// Returns the file that records which data directory the log belongs to.
+    pub fn owner(&self) -> PathBuf {
+        self.log_base.join("owner")
+    }
+
+    /// Returns whether the log and the snapshots have different base directories.
+    pub fn has_separate_log_dir(&self) -> bool {
+        !is_same_dir(&self.base, &self.log_base)
+    }
+}
+
+/// Returns whether two paths lead to the same directory.
+pub fn is_same_dir(one: &Path, other: &Path) -> bool {
+    // Compare inodes, because a bind mount has its own canonical path.
+    let real = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    one == other || real(one).is_some_and(|path| real(other) == Some(path))
+}
+
+/// Returns the directory in which a restored state waits.
+pub(crate) fn restored(paths: &DataPaths) -> PathBuf {
+    paths.base.with_extension("restored")
+}
+
+/// Returns whether a restored state is waiting for the next start.
+pub fn is_restore_pending(config: &Config) -> bool {
+    restored(&DataPaths::new(config)).exists()
+}

@@ -1,0 +1,336 @@
+//! Checks that dataDir and dataLogDir hold the data and the log of the same server.
+//!
+//! A mismatch is rejected before anything is changed, because a server that starts empty next to its real data looks
+//! like total data loss.
+//!
+//! ```text
+//! data      log                                       result
+//! none      none, in either directory                 a new server
+//! present   its own                                   starts
+//! present   its own, but a longer one is elsewhere    Elsewhere: an older copy was left here
+//! present   the log of another dataDir                SharedLog
+//! present   shorter than its original's               OlderCopy, unless both are standalone and the original runs
+//! present   none here, but its original has it        CopyWithoutLog
+//! present   another one                               OtherLog
+//! present   none here, but elsewhere                  Elsewhere
+//! present   only that of another generation           DifferentGeneration
+//! present   none                                      LogGone, unless it was never created or its loss was accepted
+//! none      present                                   Elsewhere or DataGone
+//! of another member                                   OtherMember
+//! of a member, without its epochs                     EpochsGone
+//! ```
+//!
+//! Data is present if the `identity` file records a log, or if the `epochs` file or the snapshot directory exists.
+//! Servers that predate `identity` have one of the latter two.
+//!
+//! A server whose only directory is gone cannot be distinguished from a new one, because nothing is recorded outside
+//! that directory.
+
+use std::path::{Path, PathBuf};
+
+use config::Config;
+use ids::{Sid, Zxid};
+use process::error::RunError;
+use storage::{Disk, LogPresence, LogSummary, OsDisk, inspect};
+
+use super::data_paths::{DataPaths, is_same_dir};
+use super::identity::{Identity, IdentityFile, LogId};
+use super::{copy, epochs};
+
+/// The result of checking the directories.
+pub struct DirCheck<D: Disk = OsDisk> {
+    /// The paths of the current generation.
+    pub paths: DataPaths,
+    /// The identity stored with the data.
+    pub kept: IdentityFile<D>,
+    /// Whether there is neither data nor log.
+    pub is_new: bool,
+    /// The reason why a server must not start, if any.
+    pub mismatch: Option<DirMismatch>,
+}
+
+/// What is wrong with the directories.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum DirMismatch {
+    /// Both the data and the log exist, but not in the configured directories.
+    Elsewhere { data_dir: PathBuf, log_dir: PathBuf },
+    /// The configured log belongs to the data in `original`.
+    SharedLog { original: PathBuf },
+    /// The data is a copy of that in `original`, which has later transactions or runs as the same member.
+    OlderCopy { original: PathBuf },
+    /// The data is a copy of that in `original`, whose log in `log_dir` was not copied.
+    CopyWithoutLog { original: PathBuf, log_dir: PathBuf },
+    /// The log directory holds the log of another generation, so either the data or the log is an older copy.
+    DifferentGeneration,
+    /// The data exists, but its log was not found.
+    LogGone,
+    /// The log exists, but its data was not found. `last` is the data's last known location.
+    DataGone { last: Option<PathBuf> },
+    /// The log belongs to other data.
+    OtherLog,
+    /// The data belongs to another member.
+    OtherMember { member: Sid, me: Sid },
+    /// The data of a member exists, but not the file with its epochs.
+    EpochsGone,
+    /// The log ends earlier than it once did.
+    OldLog { ends: Zxid, reached: Zxid },
+}
+
+/// Checks the directories without changing them.
+///
+/// # Errors
+/// If they cannot be read.
+pub async fn check<D: Disk>(disk: &D, config: &Config, first: &DataPaths) -> Result<DirCheck<D>, RunError> {
+    let kept = IdentityFile::open(disk, first.identity()).await?;
+    let remembered = epochs::open_register(disk, first).await.map_err(|error| RunError::Recovery(error.into()))?;
+    let paths = first.with_generation(remembered.and_then(|(_, record)| record).map_or(0, |record| record.generation));
+    let search = Search { disk, config, paths: &paths, identity: kept.identity.as_ref() };
+    let mismatch = search.mismatch().await?;
+    let is_new = kept.identity.is_none() && mismatch.is_none() && !search.has_data();
+    Ok(DirCheck { kept, is_new, mismatch, paths })
+}
+
+/// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log is
+/// opened, which would wipe the remains of a damaged end.
+pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, kept: &IdentityFile<D>) -> Option<(Zxid, Zxid)> {
+    let reached = kept.identity.as_ref()?.reached_as_member(paths.generation);
+    let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else { return None };
+    if newest.prev_seq >= reached.to_u64() {
+        return None;
+    }
+    // An unreadable log is reported when it is opened.
+    let ends = Zxid::from_u64(inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?);
+    (ends < reached).then_some((ends, reached))
+}
+
+struct Search<'a, D> {
+    disk: &'a D,
+    config: &'a Config,
+    paths: &'a DataPaths,
+    identity: Option<&'a Identity>,
+}
+
+impl<D: Disk> Search<'_, D> {
+    async fn mismatch(&self) -> Result<Option<DirMismatch>, RunError> {
+        // Check this first, because the advice for the other mismatches moves the configured log.
+        if self.has_data()
+            && let Some(original) = self.original(&self.config.local.data_log_dir)
+        {
+            return Ok(Some(DirMismatch::SharedLog { original }));
+        }
+        let member = self.identity.and_then(|identity| identity.member);
+        let me = self.config.membership.as_ref().map(|membership| membership.my_id);
+        if let Some((member, me)) = member.zip(me).filter(|(member, me)| member != me) {
+            return Ok(Some(DirMismatch::OtherMember { member, me }));
+        }
+        // A member records a zxid only while it has epochs.
+        let had_epochs =
+            self.identity.is_some_and(|identity| identity.member.is_some() && identity.reached > Zxid::ZERO);
+        if had_epochs && me.is_some() && !self.disk.exists(&self.paths.register()) {
+            return Ok(Some(DirMismatch::EpochsGone));
+        }
+        if self.identity.is_some_and(|identity| identity.log.is_none()) {
+            return Ok(None);
+        }
+        match (self.has_data(), self.log().await?) {
+            (true, LogPresence::Log(sign)) if !self.is_ours(sign) => Ok(Some(DirMismatch::OtherLog)),
+            (true, LogPresence::Log(sign)) => self.longer_log(sign).await,
+            // A version without `identity` crashed during its first start, while creating the log.
+            (true, LogPresence::Unfinished) if self.identity.is_none() && !self.has_snapshot() => Ok(None),
+            (true, LogPresence::Unfinished | LogPresence::Nothing) => self.find_log().await.map(Some),
+            (false, _) => self.find_data().await,
+        }
+    }
+
+    fn has_data(&self) -> bool {
+        self.identity.is_some_and(|identity| identity.log.is_some()) || has_data(self.disk, self.paths)
+    }
+
+    fn original(&self, log_dir: &Path) -> Option<PathBuf> {
+        copy::other_owner(self.disk, log_dir, &self.config.local.data_dir)
+    }
+
+    fn has_snapshot(&self) -> bool {
+        // If the directory cannot be read, it may have one.
+        names_in(self.disk, &self.paths.snapshots()).map_or(true, |names| !names.is_empty())
+    }
+
+    async fn log(&self) -> Result<LogPresence, RunError> {
+        inspect_log(self.disk, self.paths).await
+    }
+
+    /// Returns whether this is the log recorded in the identity. Also true if that cannot be determined, as when a
+    /// generation with a new log was adopted since.
+    fn is_ours(&self, sign: Option<LogSummary>) -> bool {
+        let mark = self.identity.and_then(|identity| identity.log);
+        let mark = mark.filter(|mark| mark.generation == self.paths.generation);
+        mark.zip(sign).is_none_or(|(mark, sign)| mark.salt == sign.salt)
+    }
+
+    /// Returns other directories that may hold the log: its previous location and the data directory.
+    fn other_log_dirs(&self) -> impl Iterator<Item = &Path> {
+        let last = self.identity.map(|identity| &*identity.other_dir).filter(|dir| !dir.as_os_str().is_empty());
+        let local = &self.config.local;
+        last.into_iter().chain([&*local.data_dir]).filter(|dir| !is_same_dir(dir, &local.data_log_dir))
+    }
+
+    /// Looks for a longer copy of the log in another directory. One exists if the log was copied and the configuration
+    /// was changed too late, or changed back.
+    async fn longer_log(&self, here: Option<LogSummary>) -> Result<Option<DirMismatch>, RunError> {
+        let Some(here) = here else { return Ok(None) };
+        for log_dir in self.other_log_dirs() {
+            let original = self.original(log_dir);
+            let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
+            // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
+            if let Some(original) = original.clone().filter(|original| copy::is_in_use(original)) {
+                let has_our_log = matches!(log_id(self.disk, &there).await, Ok(Some(mark)) if mark.salt == here.salt);
+                if has_our_log || self.is_same_member(&original) {
+                    return Ok(self.config.membership.is_some().then_some(DirMismatch::OlderCopy { original }));
+                }
+                continue;
+            }
+            let LogPresence::Log(Some(sign)) = inspect_log(self.disk, &there).await? else { continue };
+            if sign.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
+                continue;
+            }
+            let end = async |paths: &DataPaths, sign: LogSummary| {
+                inspect::last_seq(self.disk, &paths.log(), sign.prev_seq).await
+            };
+            // A log that cannot be read to its end is not considered longer.
+            if let (Ok(there_ends), Ok(here_ends)) = (end(&there, sign).await, end(self.paths, here).await)
+                && there_ends > here_ends
+            {
+                return Ok(Some(match original {
+                    Some(original) => DirMismatch::OlderCopy { original },
+                    None => self.elsewhere(&self.config.local.data_dir, log_dir),
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether `data_dir` holds the same member of the same ensemble. It has another log after a snapshot from its leader.
+    fn is_same_member(&self, data_dir: &Path) -> bool {
+        let member = |paths: &DataPaths| {
+            let sid = Identity::peek(self.disk, &paths.identity())?.member?;
+            Some((sid, epochs::peek(self.disk, paths)?.origin.id()?))
+        };
+        member(self.paths).is_some_and(|ours| member(&DataPaths::within(data_dir, data_dir)) == Some(ours))
+    }
+
+    async fn find_log(&self) -> Result<DirMismatch, RunError> {
+        for log_dir in self.other_log_dirs() {
+            let there = DataPaths::within(&self.config.local.data_dir, log_dir).with_generation(self.paths.generation);
+            if let LogPresence::Log(sign) = inspect_log(self.disk, &there).await?
+                && self.is_ours(sign)
+            {
+                return Ok(match self.original(log_dir) {
+                    Some(original) => DirMismatch::CopyWithoutLog { original, log_dir: log_dir.to_owned() },
+                    None => self.elsewhere(&self.config.local.data_dir, log_dir),
+                });
+            }
+        }
+        // If the log's own directory exists, other generations are the leftovers of an interrupted transfer.
+        let has_own_dir =
+            self.disk.is_dir(&self.paths.log()) && self.identity.is_some_and(|identity| identity.member.is_some());
+        Ok(if !has_own_dir && has_any_log(self.disk, self.paths).await? {
+            DirMismatch::DifferentGeneration
+        } else {
+            DirMismatch::LogGone
+        })
+    }
+
+    async fn find_data(&self) -> Result<Option<DirMismatch>, RunError> {
+        let local = &self.config.local;
+        let swapped = DataPaths::within(&local.data_log_dir, &local.data_dir);
+        let has_log = has_any_log(self.disk, self.paths).await?;
+        let log_is_with_data =
+            !has_log && self.paths.has_separate_log_dir() && has_any_log(self.disk, &swapped).await?;
+        if !has_log && !log_is_with_data {
+            let is_data_there = self.paths.has_separate_log_dir() && has_data(self.disk, &swapped);
+            return Ok(is_data_there.then(|| self.elsewhere(&local.data_log_dir, &local.data_log_dir)));
+        }
+        let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
+        let owner = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
+        let last = owner.identity.map(|owner| owner.other_dir).filter(|dir| !dir.as_os_str().is_empty());
+        let others = last.as_deref().into_iter().chain([&*local.data_log_dir]);
+        let found = others
+            .filter(|dir| !is_same_dir(dir, &local.data_dir))
+            .find(|dir| has_data(self.disk, &DataPaths::within(dir, dir)));
+        Ok(Some(match found {
+            Some(data_dir) => self.elsewhere(data_dir, log_dir),
+            None if log_is_with_data => self.elsewhere(log_dir, log_dir),
+            None => DirMismatch::DataGone { last: last.filter(|dir| !is_same_dir(dir, &local.data_dir)) },
+        }))
+    }
+
+    fn elsewhere(&self, data_dir: &Path, log_dir: &Path) -> DirMismatch {
+        DirMismatch::Elsewhere { data_dir: data_dir.to_owned(), log_dir: log_dir.to_owned() }
+    }
+}
+
+fn has_data(disk: &impl Disk, paths: &DataPaths) -> bool {
+    [paths.register(), paths.snapshots()].iter().any(|path| disk.exists(path))
+}
+
+async fn inspect_log(disk: &impl Disk, paths: &DataPaths) -> Result<LogPresence, RunError> {
+    let dir = paths.log();
+    let fail = |error| RunError::DataDirectory(format!("cannot read the log in {}: {error}", dir.display()).into());
+    inspect::inspect(disk, &dir).await.map_err(fail)
+}
+
+/// Returns the names in a directory, or none if it does not exist.
+fn names_in(disk: &impl Disk, dir: &Path) -> Result<Vec<String>, RunError> {
+    match disk.names(dir) {
+        Err(_) if !disk.is_dir(dir) => Ok(Vec::new()),
+        names => {
+            names.map_err(|error| RunError::DataDirectory(format!("cannot list {}: {error}", dir.display()).into()))
+        }
+    }
+}
+
+/// Returns whether a log of any generation exists.
+async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunError> {
+    let entries = names_in(disk, &paths.log_base)?;
+    let numbers = entries.iter().filter_map(|name| name.strip_prefix("history-")?.parse().ok());
+    for generation in numbers.chain([0]) {
+        if matches!(inspect_log(disk, &paths.with_generation(generation)).await?, LogPresence::Log(_)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the id of the log that is currently in the log directory, if any.
+///
+/// # Errors
+/// If the log cannot be read.
+pub async fn log_id(disk: &impl Disk, paths: &DataPaths) -> Result<Option<LogId>, RunError> {
+    let LogPresence::Log(Some(sign)) = inspect_log(disk, paths).await? else { return Ok(None) };
+    Ok(Some(LogId { generation: paths.generation, salt: sign.salt }))
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::Executor;
+    use storage::Register;
+
+    use super::*;
+
+    /// The identity file is created before it has a value. A server that crashed in between had no data yet.
+    #[test]
+    fn an_identity_without_a_value_is_a_new_server() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = config::load(None, &[]).unwrap().config;
+        config.local.data_dir = directory.path().to_owned();
+        config.local.data_log_dir = directory.path().join("log");
+        let paths = DataPaths::new(&config);
+        std::fs::create_dir_all(&paths.base).unwrap();
+        Executor::new(None).unwrap().run(async {
+            let disk = OsDisk::new();
+            drop(Register::open(&disk, &paths.identity()).await.unwrap());
+            let finding = check(&disk, &config, &paths).await.unwrap();
+            assert_eq!((finding.mismatch, finding.is_new), (None, true));
+        });
+    }
+}

@@ -1,0 +1,205 @@
+//! The values that a member must never lose: its epochs, its generation and the ensemble id. They are stored as one
+//! register value, so that they change atomically.
+//!
+//! ```text
+//! 0 format u8    1 accepted epoch u32    5 current epoch u32    9 generation u64
+//!                17 origin u8 (1 founder, 2 tentative, 3 decided)    18 ensemble id u64
+//! ```
+//!
+//! Numbers are little-endian. Format 1 ends before the origin. It is written as long as there is no origin, so that
+//! versions that only know format 1 can still read it.
+
+use std::io;
+
+use ids::{Epoch, Zxid};
+use storage::{Disk, Register, RegisterError};
+use zab::origin::{DataOrigin, EnsembleId};
+use zab::outbox::Epochs;
+
+use super::data_paths::DataPaths;
+
+/// The format without an origin.
+const FORMAT_PLAIN: u8 = 1;
+const PLAIN_LEN: usize = 17;
+/// The format with an origin.
+const FORMAT: u8 = 2;
+const RECORD_LEN: usize = 26;
+
+/// The value stored in the register.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EpochRecord {
+    /// The epochs that this member has promised.
+    pub epochs: Epochs,
+    /// The generation that holds the current state.
+    pub generation: u64,
+}
+
+/// Why the register's value cannot be decoded.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecordError {
+    /// The format number is unknown to this version.
+    #[error(
+        "the epochs file has format {0}, but this version supports only {FORMAT_PLAIN} and {FORMAT}: use a newer \
+         version"
+    )]
+    Format(u8),
+    /// The length does not match the format.
+    #[error("the record in the epochs file is {0} bytes long, expected {PLAIN_LEN} or {RECORD_LEN}")]
+    Length(usize),
+    /// The origin code is invalid.
+    #[error("the epochs file has an invalid origin code {0}")]
+    Origin(u8),
+}
+
+impl EpochRecord {
+    /// Returns the record for a server that has never been a member, and so has no register.
+    ///
+    /// Both epochs are those of `last`, the end of its log. If it has data, the ensemble id is derived from `last` and
+    /// the tree's `digest`, so that copies of the same data get the same id.
+    pub fn first(last: Zxid, digest: u64) -> EpochRecord {
+        let id = EnsembleId::new(digest ^ last.to_u64().rotate_left(32));
+        let origin = if last == Zxid::ZERO { DataOrigin::Unknown } else { DataOrigin::Decided(id) };
+        EpochRecord { epochs: Epochs { accepted: last.epoch(), current: last.epoch(), origin }, generation: 0 }
+    }
+
+    /// Encodes the record.
+    pub fn encode(&self) -> Vec<u8> {
+        let (kind, id) = match self.epochs.origin {
+            DataOrigin::Unknown => (0, 0),
+            DataOrigin::Founder => (1, 0),
+            DataOrigin::Tentative(id) => (2, id.to_u64()),
+            DataOrigin::Decided(id) => (3, id.to_u64()),
+        };
+        let mut bytes = vec![if kind == 0 { FORMAT_PLAIN } else { FORMAT }];
+        bytes.extend_from_slice(&self.epochs.accepted.to_u32().to_le_bytes());
+        bytes.extend_from_slice(&self.epochs.current.to_u32().to_le_bytes());
+        bytes.extend_from_slice(&self.generation.to_le_bytes());
+        if kind != 0 {
+            bytes.push(kind);
+            bytes.extend_from_slice(&id.to_le_bytes());
+        }
+        bytes
+    }
+
+    /// Decodes a record.
+    ///
+    /// # Errors
+    /// If the bytes are not a record that this version supports.
+    pub fn decode(bytes: &[u8]) -> Result<EpochRecord, RecordError> {
+        let len = match bytes.first() {
+            Some(&FORMAT_PLAIN) | None => PLAIN_LEN,
+            Some(&FORMAT) => RECORD_LEN,
+            Some(&other) => return Err(RecordError::Format(other)),
+        };
+        let plain = bytes.first_chunk::<PLAIN_LEN>().filter(|_| bytes.len() == len);
+        let [_, a0, a1, a2, a3, c0, c1, c2, c3, generation @ ..] = *plain.ok_or(RecordError::Length(bytes.len()))?;
+        let epoch = |bytes| Epoch::new(u32::from_le_bytes(bytes));
+        let origin = decode_origin(&bytes[PLAIN_LEN..])?;
+        let epochs = Epochs { accepted: epoch([a0, a1, a2, a3]), current: epoch([c0, c1, c2, c3]), origin };
+        Ok(EpochRecord { epochs, generation: u64::from_le_bytes(generation) })
+    }
+}
+
+/// Reads the epochs of a server, which may be running. Returns `None` if there are none that can be read.
+pub(crate) fn peek<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Epochs> {
+    let bytes = storage::register::peek(disk, &paths.register()).ok()??;
+    EpochRecord::decode(&bytes).ok().map(|record| record.epochs)
+}
+
+fn decode_origin(bytes: &[u8]) -> Result<DataOrigin, RecordError> {
+    let Some((kind, id)) = bytes.split_first() else { return Ok(DataOrigin::Unknown) };
+    let id = EnsembleId::new(u64::from_le_bytes(id.try_into().expect("the record's length was checked")));
+    match kind {
+        1 => Ok(DataOrigin::Founder),
+        2 => Ok(DataOrigin::Tentative(id)),
+        3 => Ok(DataOrigin::Decided(id)),
+        &other => Err(RecordError::Origin(other)),
+    }
+}
+
+/// Why the epochs cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadEpochsError {
+    /// The register cannot be opened.
+    #[error(transparent)]
+    Register(RegisterError),
+    /// Its value cannot be decoded.
+    #[error(transparent)]
+    Record(RecordError),
+}
+
+/// Opens the register and decodes its value. Returns `None`, without creating the file, if this server has never been a
+/// member.
+///
+/// # Errors
+/// The saved epochs cannot be read.
+pub async fn open_register<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+) -> Result<Option<(Register<D>, Option<EpochRecord>)>, ReadEpochsError> {
+    let path = paths.register();
+    if disk.map(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(None);
+    }
+    let (register, value) = Register::open(disk, &path).await.map_err(ReadEpochsError::Register)?;
+    let record = value.map(|value| EpochRecord::decode(&value)).transpose().map_err(ReadEpochsError::Record)?;
+    Ok(Some((register, record)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORD: EpochRecord = EpochRecord {
+        epochs: Epochs { accepted: Epoch::new(0x0403_0201), current: Epoch::new(7), origin: DataOrigin::Unknown },
+        generation: 0x0102_0304_0506_0708,
+    };
+
+    fn of(origin: DataOrigin) -> EpochRecord {
+        EpochRecord { epochs: Epochs { origin, ..RECORD.epochs }, ..RECORD }
+    }
+
+    /// The first releases wrote this format, and must still be able to read it.
+    #[test]
+    fn a_record_without_an_origin_has_a_stable_encoding() {
+        let bytes = [1, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1];
+        assert_eq!(RECORD.encode(), bytes);
+        assert_eq!(EpochRecord::decode(&bytes), Ok(RECORD));
+    }
+
+    #[test]
+    fn a_record_with_an_origin_has_a_stable_encoding() {
+        let id = EnsembleId::new(0x1817_1615_1413_1211);
+        let decided = of(DataOrigin::Decided(id));
+        let id_bytes = [0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18];
+        let bytes = [&[2, 1, 2, 3, 4, 7, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1, 3][..], &id_bytes].concat();
+        assert_eq!(decided.encode(), bytes);
+        for record in [decided, of(DataOrigin::Tentative(id)), of(DataOrigin::Founder)] {
+            assert_eq!(EpochRecord::decode(&record.encode()), Ok(record));
+        }
+    }
+
+    #[test]
+    fn an_unknown_format_origin_or_length_is_rejected() {
+        let mut bytes = of(DataOrigin::Founder).encode();
+        bytes[17] = 9;
+        assert_eq!(EpochRecord::decode(&bytes), Err(RecordError::Origin(9)));
+        bytes[0] = 3;
+        let error = EpochRecord::decode(&bytes).unwrap_err();
+        assert_eq!(error, RecordError::Format(3));
+        assert!(error.to_string().contains("format 3"));
+        assert_eq!(EpochRecord::decode(&RECORD.encode()[..16]), Err(RecordError::Length(16)));
+        assert_eq!(EpochRecord::decode(&of(DataOrigin::Founder).encode()[..17]), Err(RecordError::Length(17)));
+        assert_eq!(EpochRecord::decode(&[]), Err(RecordError::Length(0)));
+    }
+
+    #[test]
+    fn data_without_a_record_gets_an_ensemble_id_from_its_content() {
+        let of = |last, digest| EpochRecord::first(Zxid::from_u64(last), digest).epochs.origin;
+        assert_eq!(of(0, 5), DataOrigin::Unknown, "there is no data");
+        assert!(of(3, 5).decided().is_some() && of(3, 5) == of(3, 5), "copies get the same id");
+        assert!(of(3, 5) != of(4, 5) && of(3, 5) != of(3, 6));
+    }
+}

@@ -1,0 +1,63 @@
+//! Detects a directory that holds only ZooKeeper's data, or an incomplete import. Starting empty there would look like
+//! total data loss.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use config::Config;
+use process::error::RunError;
+use tuning::shell::quoted;
+
+use super::advice::DirAdvice;
+use super::data_paths::{DataPaths, is_same_dir};
+
+/// The name prefixes of ZooKeeper's files. A zxid in hex follows.
+const PREFIXES: [&str; 2] = ["snapshot.", "log."];
+
+/// Fails if the configured directories hold ZooKeeper's data or an incomplete import, and no Ringkeeper data. Changes
+/// nothing.
+///
+/// # Errors
+/// A message with the command that imports the data.
+pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), RunError> {
+    // Generations after the first use other directories, but always have a register.
+    if [paths.snapshots(), paths.log(), paths.register()].iter().any(|path| path.exists()) {
+        return Ok(());
+    }
+    if paths.import_dir().exists() {
+        let text = format!(
+            "an import to {} was interrupted or is still running: run `ringkeeper import` again. To start with \
+                 no data instead, remove the partial import: rm -r {}",
+            config.local.data_dir.display(),
+            quoted(paths.import_dir())
+        );
+        return Err(RunError::DataDirectory(text.into()));
+    }
+    let dirs = [&config.local.data_dir, &config.local.data_log_dir];
+    let Some(file) = dirs.into_iter().find_map(|dir| foreign_file(dir)) else { return Ok(()) };
+    let data = quoted(&config.local.data_dir);
+    let log = match is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
+        true => String::new(),
+        false => format!(" --log {}", quoted(&config.local.data_log_dir)),
+    };
+    let command = DirAdvice { config, paths }.command(&format!("import {data}{log}"));
+    Err(RunError::DataDirectory(
+        format!(
+            "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import \
+                 its data, which leaves its files unchanged: {command}",
+            file.display()
+        )
+        .into(),
+    ))
+}
+
+fn foreign_file(dir: &Path) -> Option<PathBuf> {
+    let entries = fs::read_dir(dir.join("version-2")).into_iter().flatten().flatten();
+    let is_foreign = |name: &str| {
+        let zxid = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix));
+        zxid.is_some_and(|zxid| u64::from_str_radix(zxid, 16).is_ok_and(|zxid| zxid > 0))
+    };
+    entries
+        .map(|entry| entry.path())
+        .find(|path| path.file_name().is_some_and(|name| is_foreign(&name.to_string_lossy())))
+}

@@ -1,0 +1,187 @@
+//! Loads one generation: reads the newest readable snapshot, then replays and opens the log after it.
+
+use std::error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use config::{Config, EnsembleSettings};
+use output::cause::with_cause;
+use process::error::RunError;
+use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
+use tree::owner::OwnerRules;
+use tree::tree::{Tree, TreeOptions};
+use zab::config::EnsembleConfig;
+
+use super::data_paths::DataPaths;
+use super::read_ahead::LoadThreads;
+use super::{load, replay};
+use crate::host::READ_MAX_BYTES;
+
+/// How long recovery took, and how many transactions it replayed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecoveryStats {
+    /// Total time.
+    pub took: Duration,
+    /// Time spent reading the snapshot.
+    pub snapshot_took: Duration,
+    /// Time spent replaying the log.
+    pub log_took: Duration,
+    /// The number of transactions replayed.
+    pub records: u64,
+}
+
+/// Options for loading a state and writing its log.
+#[derive(Clone, Debug)]
+pub struct StoreOptions {
+    /// The options for every generation's log, except for the directory. The salt is that of generation 0.
+    pub log: LogOptions,
+    /// The options for every tree.
+    pub tree: TreeOptions,
+    /// The seed for the trees' hashes.
+    pub seed: u64,
+    /// How many threads load a state.
+    pub threads: LoadThreads,
+    /// The most log bytes that one read returns for a member that is catching up.
+    pub part_max_bytes: usize,
+}
+
+impl StoreOptions {
+    /// Returns the options for a server with this configuration, whose log is written with `strategy`.
+    pub fn new(config: &Config, strategy: Strategy) -> StoreOptions {
+        let log = LogOptions { strategy, ..log_options(config) };
+        StoreOptions {
+            log,
+            tree: tree_options(&config.ensemble),
+            seed: random::bits(),
+            threads: LoadThreads::Two,
+            part_max_bytes: READ_MAX_BYTES,
+        }
+    }
+
+    /// Returns the options for one generation's log. Each generation has a separate log, and so its own salt.
+    pub fn log_at(&self, paths: &DataPaths) -> LogOptions {
+        let salt = self.log.salt ^ paths.generation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        LogOptions { dir: paths.log(), salt, ..self.log.clone() }
+    }
+}
+
+/// Loads one generation and opens its log. Also returns the last member list that the log shows to be committed.
+///
+/// # Errors
+/// If no tree can be built from it.
+pub async fn read<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+    recipe: &StoreOptions,
+) -> Result<(Tree, Log<D>, RecoveryStats, Option<Arc<EnsembleConfig>>), RunError>
+where
+    D::Map: Send,
+{
+    let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
+    let StoreOptions { tree: options, seed, threads, .. } = *recipe;
+    let began = runtime::now();
+    let snapshots = Snapshots::open(disk.clone(), &paths.snapshots()).await.map_err(|error| fail(error.into()))?;
+    let loaded = snapshots
+        .load(|reader| {
+            let mut progress = Progress::new("reading the snapshot");
+            load::load(reader, seed, options, threads, |done, total| progress.at(done, total))
+        })
+        .map_err(|error| fail(error.into()))?;
+    let mut tree = match loaded {
+        Some(loaded) => {
+            for error in &loaded.unreadable {
+                tracing::error!(
+                    "{}; falling back to the previous snapshot and replaying the log from there",
+                    with_cause(error)
+                );
+            }
+            loaded.state
+        }
+        None => Tree::new(seed, options),
+    };
+    let (snapshot_took, started) = (runtime::since(began), runtime::now());
+    let (log, recovered, members) = open_log(disk, recipe.log_at(paths), threads, &mut tree).await?;
+    if let Some(cut) = &recovered.cut {
+        tracing::warn!(path = %cut.path.display(), offset = cut.offset, bytes = cut.len, "discarded a partial write at the end of the log; it was never acknowledged");
+    }
+    let cost = RecoveryStats {
+        took: runtime::since(began),
+        snapshot_took,
+        log_took: runtime::since(started),
+        records: recovered.records,
+    };
+    Ok((tree, log, cost, members))
+}
+
+async fn open_log<D: Disk>(
+    disk: &D,
+    options: LogOptions,
+    threads: LoadThreads,
+    tree: &mut Tree,
+) -> Result<(Log<D>, storage::Recovered, Option<Arc<EnsembleConfig>>), RunError>
+where
+    D::Map: Send,
+{
+    let from = tree.last_zxid().to_u64();
+    let mut progress = Progress::new("reading the log");
+    let mut replayed = replay::Replayed::default();
+    let read = |reader| {
+        let (exam, found) = replay::replay(reader, tree, threads, |done, total| progress.at(done, total))?;
+        replayed = found;
+        Ok(exam)
+    };
+    let opened = Log::open_by(disk.clone(), options, from, read).await;
+    let replay::Replayed { mismatches, committed_members } = replayed;
+    if mismatches > 0 {
+        tracing::error!(
+            mismatches,
+            "digest mismatch: the digests of some logged transactions differ from the tree's digest after replaying \
+             them"
+        );
+    }
+    let (log, recovered) = opened.map_err(|error| RunError::Recovery(error.into()))?;
+    Ok((log, recovered, committed_members))
+}
+
+fn log_options(config: &Config) -> LogOptions {
+    let settings = &config.local.storage;
+    let mut options = LogOptions::new("", random::bits());
+    // A record holds a client's request plus what the server adds to it, which is smaller than the request limit.
+    options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
+    options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)
+}
+
+/// Logs the progress, speed and remaining time of a long read.
+struct Progress {
+    what: &'static str,
+    started: Instant,
+    last_logged: Instant,
+}
+
+impl Progress {
+    const EVERY: Duration = Duration::from_secs(2);
+
+    fn new(what: &'static str) -> Progress {
+        let now = runtime::now();
+        Progress { what, started: now, last_logged: now }
+    }
+
+    fn at(&mut self, done: u64, total: u64) {
+        if runtime::since(self.last_logged) < Progress::EVERY || done == 0 {
+            return;
+        }
+        self.last_logged = runtime::now();
+        let seconds = runtime::since(self.started).as_secs_f64();
+        let rate = done as f64 / seconds;
+        let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;
+        let percent = done.saturating_mul(100) / total.max(1);
+        let mib_per_s = (rate / f64::from(1 << 20)).round() as u64;
+        tracing::info!(percent, mib_per_s, left_s, "{}: {} of {} MiB", self.what, done >> 20, total >> 20);
+    }
+}
+
+/// Returns the tree's options.
+pub fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
+    let owners = OwnerRules { extended_types: ensemble.extended_types, emulate_353: ensemble.emulate_353_ttl };
+    TreeOptions { owners, digest: ensemble.digest_enabled }
+}

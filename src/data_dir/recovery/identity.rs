@@ -1,0 +1,198 @@
+//! The identity of a server's data, which detects a directory that belongs to another server or is in the wrong place.
+//!
+//! ```text
+//! 0 format u8 = 1    1 has a log u8    2 member u64, or all ones    10 generation u64    18 salt u64
+//! 26 reached u64    34 skip to u64    42 the other directory, as text
+//! ```
+//!
+//! It is stored little-endian in a register. The `identity` file next to the data is authoritative. If the log has a
+//! separate directory, an `owner` file there records where the data was, for use in messages only.
+
+use std::path::{Path, PathBuf};
+
+use ids::{Sid, Zxid};
+use process::error::RunError;
+use storage::register::VALUE_LEN_MAX;
+use storage::{Disk, Register, RegisterError};
+
+const FORMAT: u8 = 1;
+const PATH_AT: usize = 42;
+const NO_MEMBER: u64 = u64::MAX;
+
+/// Identifies the log that belongs to the data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LogId {
+    /// The generation that the log belongs to.
+    pub generation: u64,
+    /// The log's random salt.
+    pub salt: u64,
+}
+
+/// The identity record.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Identity {
+    /// The member that owns the data, or `None` for a standalone server.
+    pub member: Option<Sid>,
+    /// The log that belongs to the data. `None` while it may be absent: at the first start, and after an operator has
+    /// accepted its loss.
+    pub log: Option<LogId>,
+    /// A zxid that was durable in that log, which must never end earlier. A standalone server records it when it starts.
+    /// A member also records it while it runs, and lowers it before a truncation.
+    pub reached: Zxid,
+    /// Standalone only: zxids below this may belong to lost transactions, and are not reused.
+    pub skip_to: Zxid,
+    /// The location of the other directory (log or data) at the last start. Empty if unknown or too long to store.
+    pub other_dir: PathBuf,
+}
+
+impl Identity {
+    /// Reads the identity of another server, which may be running. Returns `None` if there is none that can be read.
+    pub fn peek<D: Disk>(disk: &D, path: &Path) -> Option<Identity> {
+        Identity::decode(&storage::register::peek(disk, path).ok()??)
+    }
+
+    /// Returns the zxid that the log of `generation` must reach if it is that of a member.
+    pub fn reached_as_member(&self, generation: u64) -> Zxid {
+        let applies = self.member.is_some() && self.log.is_some_and(|log| log.generation == generation);
+        if applies { self.reached } else { Zxid::ZERO }
+    }
+
+    /// Returns the zxid that the log must reach if it is that of a standalone server. A member's does not apply to a copy
+    /// of its files, because it changes while they are copied.
+    pub fn reached_as_standalone(&self) -> Zxid {
+        if self.member.is_none() { self.reached } else { Zxid::ZERO }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mark = self.log.unwrap_or(LogId { generation: 0, salt: 0 });
+        let mut bytes = vec![FORMAT, u8::from(self.log.is_some())];
+        let member = self.member.map_or(NO_MEMBER, Sid::to_u64);
+        for number in [member, mark.generation, mark.salt, self.reached.to_u64(), self.skip_to.to_u64()] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        assert_eq!(bytes.len(), PATH_AT, "the layout in the module documentation");
+        let path = self.other_dir.to_str().filter(|path| PATH_AT + path.len() <= VALUE_LEN_MAX);
+        bytes.extend_from_slice(path.unwrap_or_default().as_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Identity> {
+        let (head, path) = bytes.split_at_checked(PATH_AT)?;
+        let [FORMAT, has_log, numbers @ ..] = head else { return None };
+        let mut numbers = numbers.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+        let mut next = || numbers.next();
+        let (member, generation, salt) = (next()?, next()?, next()?);
+        Some(Identity {
+            member: (member != NO_MEMBER).then(|| Sid::new(member)),
+            log: (*has_log != 0).then_some(LogId { generation, salt }),
+            reached: Zxid::from_u64(next()?),
+            skip_to: Zxid::from_u64(next()?),
+            other_dir: PathBuf::from(str::from_utf8(path).ok()?),
+        })
+    }
+}
+
+/// An identity and the file that stores it.
+pub struct IdentityFile<D: Disk> {
+    path: PathBuf,
+    register: Option<Register<D>>,
+    /// `None` if no identity has been saved yet.
+    pub identity: Option<Identity>,
+}
+
+impl<D: Disk> IdentityFile<D> {
+    /// Reads the identity at `path`. Does not create the file.
+    ///
+    /// # Errors
+    /// If the file exists but cannot be read.
+    pub async fn open(disk: &D, path: PathBuf) -> Result<IdentityFile<D>, RunError> {
+        if disk.map(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            return Ok(IdentityFile { path, register: None, identity: None });
+        }
+        let (register, value) = Register::open(disk, &path).await.map_err(|error| explain(error, &path))?;
+        let identity = match value {
+            Some(value) => Some(Identity::decode(&value).ok_or_else(|| unknown_format(&path))?),
+            None => None,
+        };
+        Ok(IdentityFile { path, register: Some(register), identity })
+    }
+
+    /// Saves the identity durably. If it is unchanged, only repairs a damaged slot.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub async fn save(&mut self, disk: &D, identity: Identity) -> Result<(), RunError> {
+        if self.identity.as_ref().is_some_and(|known| known.encode() == identity.encode()) {
+            let Some(register) = &self.register else { return Ok(()) };
+            let restored = register.restore_redundancy().await.map_err(|error| explain(error, &self.path));
+            // The register is closed after an error. A server must also start on a full disk.
+            self.register.take_if(|_| restored.is_err());
+            return restored.or_else(|error| if error.is_out_of_space() { Ok(()) } else { Err(error) });
+        }
+        let register = match self.register.take() {
+            Some(register) => register,
+            None => Register::open(disk, &self.path).await.map_err(|error| explain(error, &self.path))?.0,
+        };
+        register.save(&identity.encode()).await.map_err(|error| explain(error, &self.path))?;
+        self.register = Some(register);
+        self.identity = Some(identity);
+        Ok(())
+    }
+}
+
+fn unknown_format(path: &Path) -> RunError {
+    RunError::DataDirectory(
+        format!("{} was written by a newer version of Ringkeeper: use that version", path.display()).into(),
+    )
+}
+
+fn explain(error: RegisterError, path: &Path) -> RunError {
+    match error {
+        RegisterError::Damaged { .. } => RunError::DataDirectory(
+            format!(
+                "{} is damaged. It records which log belongs to the data. If dataDir and dataLogDir are both \
+                     correct, remove it, and the next start recreates it: rm {}",
+                path.display(),
+                tuning::shell::quoted(path)
+            )
+            .into(),
+        ),
+        error => RunError::DataDirectory(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(path: &str) -> Identity {
+        Identity {
+            member: Some(Sid::new(3)),
+            log: Some(LogId { generation: 2, salt: 0x0807_0605_0403_0201 }),
+            reached: Zxid::from_u64(4),
+            skip_to: Zxid::from_u64(5),
+            other_dir: path.into(),
+        }
+    }
+
+    #[test]
+    fn an_identity_has_a_stable_encoding() {
+        let bytes = identity("/b").encode();
+        let numbers = [[3, 0, 0, 0, 0, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0], [1, 2, 3, 4, 5, 6, 7, 8]];
+        assert_eq!(bytes[..2], [1, 1]);
+        assert_eq!(bytes[2..26], numbers.concat());
+        assert_eq!((bytes[26], bytes[34], &bytes[42..]), (4, 5, &b"/b"[..]));
+        assert_eq!(Identity::decode(&bytes), Some(identity("/b")));
+        assert_eq!(Identity::decode(&Identity::default().encode()), Some(Identity::default()));
+    }
+
+    #[test]
+    fn a_path_that_is_too_long_is_not_kept_and_a_later_format_is_refused() {
+        let mut bytes = identity(&"/long".repeat(50)).encode();
+        assert_eq!(Identity::decode(&bytes), Some(identity("")));
+        bytes[0] = 2;
+        assert_eq!(Identity::decode(&bytes), None);
+        assert_eq!(Identity::decode(&bytes[..20]), None);
+        assert_eq!(Identity::decode(&[]), None);
+    }
+}

@@ -1,0 +1,140 @@
+//! Loads a snapshot. One side reads, verifies and decodes it, on a second thread if available. The other builds the
+//! tree from the decoded items.
+
+use codec::snapshot::{Decoder, Item};
+use ids::SessionId;
+use storage::{DiskMap, LoadError, SnapshotReader};
+use tree::acl::AclList;
+use tree::loader::TreeLoader;
+use tree::node_hashes::{NodeHasher, NodeHashes};
+use tree::stat::StatPersisted;
+use tree::tree::{Tree, TreeOptions};
+
+use super::read_ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
+use crate::snapshot::parse_metadata;
+
+/// Decoded items in order. Their paths and their data are concatenated in one buffer each.
+#[derive(Default)]
+struct Batch {
+    items: Vec<BatchItem>,
+    paths: String,
+    data: Vec<u8>,
+}
+
+enum BatchItem {
+    Session { id: SessionId, timeout_ms: i32 },
+    Acl { key: i64, list: AclList },
+    Node(BatchNode),
+}
+
+struct BatchNode {
+    path_len: usize,
+    data_len: Option<usize>,
+    acl_key: i64,
+    stat: StatPersisted,
+    hashes: NodeHashes,
+}
+
+/// Builds the tree stored in a snapshot, and checks it against the digest recorded when the snapshot was started.
+///
+/// # Errors
+/// If the file is damaged, or its body is not a valid tree.
+pub fn load<M: DiskMap + Send>(
+    reader: &mut SnapshotReader<M>,
+    seed: u64,
+    options: TreeOptions,
+    threads: LoadThreads,
+    progress: impl FnMut(u64, u64) + Send,
+) -> Result<Tree, LoadError> {
+    let noted = parse_metadata(reader.metadata());
+    let zxid = ids::Zxid::from_u64(reader.seq());
+    let mut loader = TreeLoader::new(seed, options, noted.map_or(0, |(_, nodes)| nodes));
+    let hasher = loader.hasher();
+    let mut loaded = Ok(());
+    read_ahead(
+        threads,
+        |pass| decode(reader, hasher, progress, pass),
+        |batch: &mut Batch| loaded = std::mem::replace(&mut loaded, Ok(())).and_then(|()| batch.load(&mut loader)),
+    )
+    .map_err(|error| LoadError::Refused(error.into()))??;
+    loaded.map_err(|error| LoadError::Refused(error.into()))?;
+    let tree = loader.finish(zxid);
+    match noted {
+        Some((digest, _)) if options.digest && digest != tree.digest() => {
+            let wrong = format!("the tree's digest is {:#x}, but the snapshot recorded {digest:#x}", tree.digest());
+            Err(LoadError::Refused(wrong.into()))
+        }
+        _ => Ok(tree),
+    }
+}
+
+/// Decodes all items of the body and passes them on in batches.
+fn decode<M: DiskMap>(
+    reader: &mut SnapshotReader<M>,
+    hasher: NodeHasher,
+    mut progress: impl FnMut(u64, u64),
+    pass: &mut dyn FnMut(&mut Batch),
+) -> Result<(), LoadError> {
+    let total = reader.payload_len();
+    let (mut decoder, mut batch) = (Decoder::new(), Batch::default());
+    while let Some(chunk) = reader.next_chunk()? {
+        decoder.push(chunk);
+        // The decoder has copied the chunk, so a page that is lost after this check no longer matters.
+        reader.confirm()?;
+        while let Some(item) = decoder.next_item().map_err(|error| LoadError::Refused(error.into()))? {
+            batch.push(item, hasher);
+            if batch.items.len() >= BATCH_ITEMS || batch.data.len() >= BATCH_BYTES {
+                pass(&mut batch);
+                batch.clear();
+            }
+        }
+        progress(reader.payload_read(), total);
+    }
+    pass(&mut batch);
+    if decoder.is_done() { Ok(()) } else { Err(LoadError::Refused("the body has no end marker".into())) }
+}
+
+impl Batch {
+    fn clear(&mut self) {
+        self.items.clear();
+        self.paths.clear();
+        self.data.clear();
+    }
+
+    fn push(&mut self, item: Item<'_>, hasher: NodeHasher) {
+        self.items.push(match item {
+            Item::Session { id, timeout_ms } => BatchItem::Session { id, timeout_ms },
+            Item::Acl { key, list } => BatchItem::Acl { key, list },
+            Item::Node { path, data, acl_key, stat } => {
+                self.paths.push_str(&path);
+                self.data.extend_from_slice(data.unwrap_or_default());
+                let hashes = hasher.node(&path, data, &stat);
+                let (path_len, data_len) = (path.len(), data.map(<[u8]>::len));
+                BatchItem::Node(BatchNode { path_len, data_len, acl_key, stat, hashes })
+            }
+            Item::End => return,
+        });
+    }
+
+    fn load(&self, loader: &mut TreeLoader) -> Result<(), tree::loader::LoadError> {
+        loader.warm_up(self.items.iter().filter_map(|item| match item {
+            BatchItem::Node(node) => Some(node.hashes),
+            BatchItem::Session { .. } | BatchItem::Acl { .. } => None,
+        }));
+        let (mut paths, mut data) = (self.paths.as_str(), self.data.as_slice());
+        for item in &self.items {
+            match item {
+                BatchItem::Session { id, timeout_ms } => loader.session(*id, *timeout_ms),
+                BatchItem::Acl { key, list } => loader.acl(*key, list),
+                BatchItem::Node(node) => {
+                    let (path, more_paths) = paths.split_at(node.path_len);
+                    let (bytes, more_data) = data.split_at(node.data_len.unwrap_or(0));
+                    (paths, data) = (more_paths, more_data);
+                    let bytes = node.data_len.map(|_| bytes);
+                    loader.hashed_node(path, bytes, node.acl_key, node.stat, node.hashes)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

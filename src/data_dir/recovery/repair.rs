@@ -1,0 +1,330 @@
+//! Repairs a server's directories at the operator's request.
+//!
+//! A damaged log is truncated at the damage, and the removed bytes are saved. If the log or the data directory is lost,
+//! the operator is shown a [`DataLoss`] and asked to accept it. One write to the identity then allows the server to
+//! start with what remains. A lost log is recreated after the newest snapshot.
+//!
+//! Invariants:
+//!
+//! - If a `DataLoss` is shown, nothing is changed before the operator has accepted it.
+//! - A standalone server never reuses a zxid: it continues in an unused epoch. In an ensemble, the next leader starts a
+//!   new epoch anyway.
+
+use std::fmt;
+
+use config::Config;
+use ids::{Epoch, Zxid};
+use process::error::RunError;
+use storage::{Disk, LogPresence, OpenError, OsDisk, RepairError, Repaired, Snapshots, Strategy, inspect};
+use tree::tree::Tree;
+
+use super::advice::DirAdvice;
+use super::data_paths::DataPaths;
+use super::dir_check::{self, DirCheck, DirMismatch};
+use super::generation::StoreOptions;
+use super::identity::{Identity, IdentityFile};
+use super::{load, lock};
+
+/// An upper bound on the transactions that a server commits between two snapshots.
+const LOST_MAX: u64 = 1 << 31;
+
+/// What a repair did.
+#[derive(Debug)]
+pub enum RepairOutcome {
+    /// The log was truncated.
+    Cut {
+        /// Where it was truncated, and the files that keep the removed part.
+        repaired: Repaired,
+        /// The next zxid, if some are skipped.
+        next: Option<Zxid>,
+    },
+    /// The loss was accepted, and the next start continues with the remaining data.
+    Accepted,
+    /// The log is not damaged.
+    Sound,
+}
+
+/// Describes what is lost if the server continues with the remaining data.
+#[derive(Debug)]
+pub struct DataLoss {
+    /// Whether the log or the data is lost, and how that was detected.
+    pub reason: String,
+    /// Which transactions are missing.
+    pub missing: String,
+    /// The state that the server would start with.
+    pub kept: String,
+    /// What clients will notice.
+    pub clients: Option<String>,
+    /// A better alternative to accepting the loss.
+    pub better: Option<String>,
+}
+
+impl fmt::Display for DataLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "lost       {}", self.reason)?;
+        writeln!(f, "missing    {}", self.missing)?;
+        write!(f, "kept       {}", self.kept)?;
+        for (name, text) in [("clients", &self.clients), ("better", &self.better)] {
+            if let Some(text) = text {
+                write!(f, "\n{name:<11}{text}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Repairs the directories. `agree` is asked before accepting any loss, except for a truncation, which keeps the
+/// removed bytes. The server must not be running.
+///
+/// # Errors
+/// If there is no data, no repair is possible, the operator declines, or the directories cannot be used.
+pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> Result<RepairOutcome, RunError> {
+    let disk = OsDisk::new();
+    let first = DataPaths::new(config);
+    let nothing = || {
+        let text = format!("there is no data in {}: nothing was changed", config.local.data_dir.display());
+        RunError::Recovery(text.into())
+    };
+    // Check before locking, because locking would create files.
+    if !first.base.exists() && !first.log_base.exists() {
+        return Err(nothing());
+    }
+    let _locks = lock(&first, config)?;
+    let DirCheck { paths, mut kept, mismatch, is_new } = dir_check::check(&disk, config, &first).await?;
+    let case = DirRepair { disk: &disk, advice: DirAdvice { config, paths: &paths } };
+    match &mismatch {
+        None if is_new => Err(nothing()),
+        Some(DirMismatch::LogGone) => {
+            let from = case.newest_snapshot().await?;
+            let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| identity.reached);
+            case.accept(&mut kept, &case.log_gone(from, reached.max(from)), Some(from), agree).await
+        }
+        Some(DirMismatch::DataGone { .. }) => {
+            let has_log = dir_check::log_id(&disk, &paths).await?.is_some();
+            let last = inspect::last_seq(&disk, &paths.log(), 0).await.ok().filter(|_| has_log);
+            let last = last.ok_or_else(|| RunError::DataDirectory(case.unrecoverable_message().into()))?;
+            case.accept(&mut kept, &case.data_gone(Zxid::from_u64(last)), None, agree).await
+        }
+        None | Some(DirMismatch::OlderCopy { .. }) => case.cut(&mut kept, agree).await,
+        Some(mismatch) => Err(RunError::DataDirectory(case.advice.on(mismatch).into())),
+    }
+}
+
+/// Loads the newest snapshot of a file copy whose log ends before that snapshot. The caller holds the locks.
+///
+/// Returns `None` if the log lacks what it had at the original's last start: copying does not explain that.
+///
+/// # Errors
+/// The snapshots cannot be read.
+pub(crate) async fn snapshot_of_copy<D: Disk>(
+    disk: &D,
+    advice: DirAdvice<'_>,
+    kept: &IdentityFile<D>,
+) -> Result<Option<Tree>, RunError> {
+    let dir = advice.paths.log();
+    let Ok(LogPresence::Log(Some(sign))) = inspect::inspect(disk, &dir).await else { return Ok(None) };
+    let Some(tree) = (DirRepair { disk, advice }).load_newest_snapshot().await? else { return Ok(None) };
+    // An error means that the last segment is full, and the next one was not copied.
+    let ends = inspect::last_seq(disk, &dir, sign.prev_seq).await.map_or(tree.last_zxid(), Zxid::from_u64);
+    Ok(kept.identity.as_ref().is_none_or(|identity| ends >= identity.reached_as_standalone()).then_some(tree))
+}
+
+/// Sets aside a log that ends before the newest snapshot, and begins a new one there. The caller holds the locks.
+///
+/// # Errors
+/// The directories cannot be used.
+pub(super) async fn restart_log<D: Disk>(
+    disk: &D,
+    advice: DirAdvice<'_>,
+    kept: &mut IdentityFile<D>,
+) -> Result<(), RunError> {
+    DirRepair { disk, advice }.cut(kept, |_| false).await.map(drop)
+}
+
+struct DirRepair<'a, D> {
+    disk: &'a D,
+    advice: DirAdvice<'a>,
+}
+
+impl<D: Disk> DirRepair<'_, D> {
+    /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
+    async fn cut(
+        &self,
+        kept: &mut IdentityFile<D>,
+        agree: impl FnOnce(&DataLoss) -> bool,
+    ) -> Result<RepairOutcome, RunError> {
+        let paths = self.advice.paths;
+        let from = self.newest_snapshot().await?;
+        let reached = kept.identity.as_ref().map_or(Zxid::ZERO, |identity| match self.is_standalone() {
+            true => identity.reached_as_standalone(),
+            false => identity.reached_as_member(paths.generation),
+        });
+        match inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await.map(Zxid::from_u64) {
+            Ok(ends) if ends < reached => {
+                return self.accept(kept, &self.old_log(ends, reached), Some(reached), agree).await;
+            }
+            // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
+            Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
+                self.accept_remaining_data(kept, Some(from)).await?;
+            }
+            Err(OpenError::NoLog { .. }) => {
+                let text =
+                    "nothing was changed: the loss of the log has already been accepted, and the server can be started";
+                return Err(RunError::Recovery(text.into()));
+            }
+            Ok(_) | Err(_) => {}
+        }
+        // Keep the salt, so that the log keeps its identity however much is removed.
+        let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
+        options.salt = dir_check::log_id(self.disk, paths).await?.map_or(options.salt, |mark| mark.salt);
+        // Each round after the first sets one segment aside.
+        let rounds_max = 1 + self.disk.names(&paths.log()).map_or(0, |names| names.len());
+        let mut rounds = 0;
+        let repaired = loop {
+            rounds += 1;
+            match storage::repair(self.disk, &options, from.to_u64()).await {
+                Ok(repaired) => break repaired,
+                Err(RepairError::NotDamaged) => return Ok(RepairOutcome::Sound),
+                // The remaining log ends before the snapshot.
+                Err(RepairError::Hopeless(error)) if error.ends_before_snapshot() && rounds < rounds_max => {}
+                Err(error) => return Err(RunError::Recovery(error.into())),
+            }
+        };
+        self.accept_remaining_data(kept, Some(Zxid::from_u64(repaired.last_seq))).await?;
+        let next = kept.identity.as_ref().map(|identity| identity.skip_to).filter(|next| *next > Zxid::ZERO);
+        Ok(RepairOutcome::Cut { repaired, next })
+    }
+
+    async fn accept(
+        &self,
+        kept: &mut IdentityFile<D>,
+        loss: &DataLoss,
+        last: Option<Zxid>,
+        agree: impl FnOnce(&DataLoss) -> bool,
+    ) -> Result<RepairOutcome, RunError> {
+        if !agree(loss) {
+            return Err(RunError::Recovery("nothing was changed".into()));
+        }
+        self.accept_remaining_data(kept, last).await?;
+        Ok(RepairOutcome::Accepted)
+    }
+
+    /// Updates the identity so that the next start accepts the remaining data as complete.
+    ///
+    /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
+    async fn accept_remaining_data(&self, kept: &mut IdentityFile<D>, last: Option<Zxid>) -> Result<(), RunError> {
+        let known = kept.identity.clone().unwrap_or_default();
+        let skip_to =
+            last.filter(|_| self.is_standalone()).map_or(Zxid::ZERO, |last| first_unused_zxid(last.max(known.reached)));
+        let log = dir_check::log_id(self.disk, self.advice.paths).await?;
+        let identity = Identity { log, reached: Zxid::ZERO, skip_to: skip_to.max(known.skip_to), ..known };
+        kept.save(self.disk, identity).await
+    }
+
+    fn is_standalone(&self) -> bool {
+        self.advice.config.membership.is_none()
+    }
+
+    fn log_gone(&self, from: Zxid, reached: Zxid) -> DataLoss {
+        let local = &self.advice.config.local;
+        DataLoss {
+            reason: format!(
+                "the log of {}: no log was found in {}",
+                local.data_dir.display(),
+                local.data_log_dir.display()
+            ),
+            missing: format!("every transaction after zxid {from}"),
+            kept: match from {
+                Zxid::ZERO => "nothing: there is no snapshot, so the server starts empty".to_owned(),
+                from => format!("the newest snapshot, with everything up to zxid {from}"),
+            },
+            clients: self.clients(reached),
+            better: self.better("check that the log disk is mounted, or restore the log from a backup"),
+        }
+    }
+
+    fn data_gone(&self, last: Zxid) -> DataLoss {
+        let local = &self.advice.config.local;
+        DataLoss {
+            reason: format!(
+                "the data directory that belongs to the log in {}: {} is empty",
+                local.data_log_dir.display(),
+                local.data_dir.display()
+            ),
+            missing: "no transactions: the log is complete from its beginning".to_owned(),
+            kept: format!("everything up to zxid {last}"),
+            clients: None,
+            better: self.better("check that the data disk is mounted"),
+        }
+    }
+
+    fn old_log(&self, ends: Zxid, reached: Zxid) -> DataLoss {
+        DataLoss {
+            reason: format!(
+                "the end of the log in {}: it was overwritten, or this log is an older copy",
+                self.advice.config.local.data_log_dir.display()
+            ),
+            missing: format!("every transaction after zxid {ends}; the server had reached at least {reached}"),
+            kept: format!("everything up to zxid {ends}"),
+            clients: self.clients(reached),
+            better: self.better("restore the newer log"),
+        }
+    }
+
+    fn clients(&self, last: Zxid) -> Option<String> {
+        let text = "clients will see older data than before, and sessions created later have expired. New transactions";
+        self.is_standalone().then(|| {
+            format!("{text} start at zxid {}, so that no zxid of a lost transaction is reused", first_unused_zxid(last))
+        })
+    }
+
+    fn better(&self, alone: &str) -> Option<String> {
+        Some(self.advice.fetch_from_others().unwrap_or_else(|| alone.to_owned()))
+    }
+
+    fn unrecoverable_message(&self) -> String {
+        let local = &self.advice.config.local;
+        format!(
+            "the log in {} does not reach back to the first transaction, so it cannot be used without a \
+                 snapshot, and {} has none: restore that directory from a backup",
+            local.data_log_dir.display(),
+            local.data_dir.display()
+        )
+    }
+
+    /// Returns the zxid of the newest readable snapshot, or 0 if there is none.
+    async fn newest_snapshot(&self) -> Result<Zxid, RunError> {
+        Ok(self.load_newest_snapshot().await?.map_or(Zxid::ZERO, |tree| tree.last_zxid()))
+    }
+
+    async fn load_newest_snapshot(&self) -> Result<Option<Tree>, RunError> {
+        // `Snapshots::open` would create the directory.
+        if !self.disk.exists(&self.advice.paths.snapshots()) {
+            return Ok(None);
+        }
+        let fail = |error: storage::SnapshotError| RunError::Recovery(error.into());
+        let recipe = StoreOptions::new(self.advice.config, Strategy::default());
+        let snapshots = Snapshots::open(self.disk.clone(), &self.advice.paths.snapshots()).await.map_err(fail)?;
+        let load = |reader: &mut _| load::load(reader, recipe.seed, recipe.tree, recipe.threads, |_, _| ());
+        Ok(snapshots.load(|reader| load(reader)).map_err(fail)?.map(|loaded| loaded.state))
+    }
+}
+
+/// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
+pub(crate) fn first_unused_zxid(last: Zxid) -> Zxid {
+    let epoch = (last.to_u64().saturating_add(LOST_MAX) >> 32) as u32;
+    Zxid::new(Epoch::new(epoch.saturating_add(1)), 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zxids_continue_in_an_unused_epoch() {
+        let after = |last| first_unused_zxid(Zxid::from_u64(last)).to_u64();
+        assert_eq!(after(0), 0x1_0000_0001);
+        assert_eq!(after(0x1_2345), 0x1_0000_0001);
+        assert_eq!(after(0x7_ffff_fff0), 0x9_0000_0001, "a nearly exhausted epoch may have rolled over since");
+    }
+}

@@ -1,0 +1,180 @@
+//! Replays the log. One side reads, verifies and decodes it, on a second thread if available. The other applies the
+//! transactions.
+//!
+//! `replay` reads a log that is being opened at startup, and `catch_up` reads one that is already open.
+
+use std::sync::Arc;
+
+use ids::{Epoch, Zxid};
+use proto::error::DecodeError;
+use storage::{Disk, DiskMap, Log, LogReader, LogScan, OpenError, ReadError};
+use tree::effects::Effects;
+use tree::node_hashes::{NodeHasher, NodeHashes};
+use tree::tree::Tree;
+use tree::txn::{Txn, TxnOp};
+use zab::config::EnsembleConfig;
+
+use super::read_ahead::{BATCH_BYTES, BATCH_ITEMS, LoadThreads, read_ahead};
+use crate::snapshot::config_in_tree;
+
+/// What a replay found besides the tree.
+#[derive(Debug, Default)]
+pub struct Replayed {
+    /// The number of transactions whose digest differs from the tree's.
+    pub mismatches: u64,
+    /// The last member list that is followed by another, or by a transaction of a later epoch. A leader proposes neither
+    /// before the list is committed.
+    pub committed_members: Option<Arc<EnsembleConfig>>,
+}
+
+/// Decoded transactions in order.
+#[derive(Default)]
+struct Batch {
+    /// Entries from index `count` on are left over from an earlier batch. Each is dropped only when it is overwritten,
+    /// so that the allocator keeps reusing the same memory.
+    txns: Vec<(Txn, Option<NodeHashes>)>,
+    count: usize,
+    bytes: usize,
+}
+
+impl Batch {
+    fn push(&mut self, txn: Txn, hashes: Option<NodeHashes>, entry_len: usize) {
+        match self.txns.get_mut(self.count) {
+            Some(used) => *used = (txn, hashes),
+            None => self.txns.push((txn, hashes)),
+        }
+        self.count += 1;
+        self.bytes += entry_len;
+    }
+
+    fn is_full(&self) -> bool {
+        self.count >= BATCH_ITEMS || self.bytes >= BATCH_BYTES
+    }
+
+    fn reuse(&mut self) {
+        (self.count, self.bytes) = (0, 0);
+    }
+}
+
+/// Applies batches of transactions to a tree, and counts digest mismatches.
+struct Applier<'t> {
+    tree: &'t mut Tree,
+    effects: Effects,
+    found: Replayed,
+    /// The epoch of the last reconfiguration, unless that is known to be committed.
+    proposed_in: Option<Epoch>,
+}
+
+impl<'t> Applier<'t> {
+    fn new(tree: &'t mut Tree) -> Applier<'t> {
+        Applier { tree, effects: Effects::without_changes(), found: Replayed::default(), proposed_in: None }
+    }
+
+    fn apply(&mut self, batch: &mut Batch) {
+        let txns = &mut batch.txns[..batch.count];
+        self.tree.warm_up(txns.iter().filter_map(|(_, hashes)| *hashes));
+        for (txn, hashes) in txns {
+            txn.op.adopt_large_data();
+            let is_reconfig = matches!(txn.op, TxnOp::Reconfig(_));
+            if is_reconfig || self.proposed_in.is_some_and(|epoch| epoch < txn.zxid.epoch()) {
+                self.proposed_in = is_reconfig.then(|| txn.zxid.epoch());
+                self.found.committed_members = config_in_tree(self.tree);
+            }
+            self.tree.apply_hashed(txn, *hashes, &mut self.effects);
+            self.found.mismatches += u64::from(self.effects.digest_mismatch().is_some());
+            self.effects.clear();
+        }
+    }
+}
+
+/// Applies the transactions from `reader` to `tree`.
+///
+/// # Errors
+/// If the log cannot be read, or contains an entry that is not a valid transaction.
+pub fn replay<M: DiskMap + Send>(
+    reader: LogReader<M>,
+    tree: &mut Tree,
+    threads: LoadThreads,
+    progress: impl FnMut(u64, u64) + Send,
+) -> Result<(LogScan, Replayed), OpenError> {
+    let hasher = tree.hasher();
+    let mut applier = Applier::new(tree);
+    let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
+    let exam = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(|source| OpenError::Io {
+        doing: "start a thread to read",
+        path: "the log".into(),
+        source,
+    })??;
+    Ok((exam, applier.found))
+}
+
+/// Why an open log cannot be replayed into a tree.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CatchUpError {
+    /// The log cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// An entry is not a valid transaction.
+    #[error("a log entry is not a valid transaction: {0}")]
+    Decode(#[source] DecodeError),
+}
+
+/// Applies the durable transactions after the tree's last zxid, up to `upto`, to `tree`. Calls `rest` between batches
+/// to let other tasks run.
+///
+/// # Errors
+/// If the log cannot be read or decoded. The tree is then partly updated.
+pub async fn catch_up<D: Disk>(
+    log: &Log<D>,
+    tree: &mut Tree,
+    upto: Zxid,
+    rest: impl AsyncFn(),
+) -> Result<(), CatchUpError> {
+    let hasher = tree.hasher();
+    let mut cursor = log.read_after_async(tree.last_zxid().to_u64()).await?;
+    let mut applier = Applier::new(tree);
+    let mut batch = Batch::default();
+    while cursor.after() < upto.to_u64() {
+        let records = cursor.next_records(BATCH_BYTES).await?;
+        if records.is_empty() {
+            break;
+        }
+        for (_, entry) in records.iter().take_while(|(seq, _)| *seq <= upto.to_u64()) {
+            let txn = codec::txn::decode(entry, None).map_err(CatchUpError::Decode)?;
+            let hashes = hasher.txn(&txn);
+            batch.push(txn, hashes, entry.len());
+            if batch.is_full() {
+                applier.apply(&mut batch);
+                batch.reuse();
+                rest().await;
+            }
+        }
+    }
+    applier.apply(&mut batch);
+    Ok(())
+}
+
+/// Decodes all transactions and passes them on in batches.
+fn decode<M: DiskMap>(
+    reader: LogReader<M>,
+    hasher: NodeHasher,
+    progress: impl FnMut(u64, u64),
+    pass: &mut dyn FnMut(&mut Batch),
+) -> Result<LogScan, OpenError> {
+    let mut batch = Batch::default();
+    let visit = |_, entry: &[u8]| {
+        // Pass a full batch on only now, because the reader has only just confirmed that its last entry was readable.
+        if batch.is_full() {
+            pass(&mut batch);
+            batch.reuse();
+        }
+        let txn = codec::txn::decode(entry, None)?;
+        let hashes = hasher.txn(&txn);
+        batch.push(txn, hashes, entry.len());
+        Ok(())
+    };
+    let exam = reader.read(visit, progress)?;
+    pass(&mut batch);
+    Ok(exam)
+}

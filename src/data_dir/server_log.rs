@@ -1,0 +1,419 @@
+//! The server's log, with one record per transaction in ZooKeeper's format, keyed by zxid, and the locks that serialize
+//! conflicting operations on it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use futures_lite::future;
+use ids::Zxid;
+use output::cause::with_cause;
+use process::shared::LogRoom;
+use runtime::mutex::{Mutex, MutexGuard};
+use runtime::notify::Notify;
+use storage::record::SegmentId;
+use storage::{AppendError, Disk, Log, OsDisk, PrepareError, SyncError, Wait};
+
+/// The log, with counters of appended and synced entries. When the server adopts another state, the underlying log is
+/// replaced by that state's log.
+///
+/// Its mutexes must be locked in the order of the fields.
+pub struct ServerLog<D: Disk = OsDisk> {
+    log: RefCell<Rc<Log<D>>>,
+    /// Entries for which the log had no space yet, in order. The replica sends no more in the meantime, so this holds
+    /// one entry that is longer than a segment, and those that were in flight after it.
+    waiting: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
+    taken: Cell<AppendTotals>,
+    synced: Cell<Synced>,
+    /// Whether the last attempt to create a segment failed.
+    is_disk_full: Cell<bool>,
+    /// The highest zxid below which a purge was requested since the last purge.
+    purge_wanted: Cell<u64>,
+    /// The last purge that stopped early for a backup. It is repeated when the holds change.
+    purge_deferred: Cell<u64>,
+    holds: RefCell<BackupHolds>,
+    is_purging: Cell<bool>,
+    /// Notified when there is something to sync.
+    pub work: Notify,
+    /// Notified when the task that prepares segments must stop working on its current log.
+    cancel_prepare: Notify,
+    /// Held during every sync, and while the log is replaced or truncated.
+    pub syncing: Mutex,
+    /// Held during a purge.
+    pub purging: Mutex,
+    /// Held while a task waits for `preparing`. The mutexes are not fair, so a cancelled preparation would otherwise
+    /// start again before the task that cancelled it runs, and that task would wait for a whole throttled fill.
+    next_to_prepare: Mutex,
+    /// Held while a segment is prepared.
+    preparing: Mutex,
+}
+
+/// The parts of the log that backups still need.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct BackupHolds {
+    /// For each backup, the last transaction that it has.
+    pub positions: Vec<Zxid>,
+    /// How much log may be kept for them that would otherwise be purged.
+    pub bytes_max: u64,
+}
+
+/// The number of entries and bytes appended to a log since it was opened.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct AppendTotals {
+    /// The number of entries.
+    pub entries: u64,
+    /// Their total length.
+    pub bytes: u64,
+}
+
+/// How much of the log is durable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Synced {
+    /// The highest durable zxid after the last sync.
+    pub upto: Zxid,
+    /// The entries and bytes made durable since startup.
+    pub taken: AppendTotals,
+}
+
+impl<D: Disk> ServerLog<D> {
+    /// Wraps an open log.
+    pub fn new(log: Log<D>) -> ServerLog<D> {
+        ServerLog {
+            log: RefCell::new(Rc::new(log)),
+            waiting: RefCell::default(),
+            taken: Cell::default(),
+            synced: Cell::default(),
+            is_disk_full: Cell::new(false),
+            purge_wanted: Cell::new(0),
+            purge_deferred: Cell::new(0),
+            holds: RefCell::default(),
+            is_purging: Cell::new(false),
+            work: Notify::default(),
+            cancel_prepare: Notify::default(),
+            syncing: Mutex::default(),
+            purging: Mutex::default(),
+            next_to_prepare: Mutex::default(),
+            preparing: Mutex::default(),
+        }
+    }
+
+    /// Appends an entry in memory.
+    ///
+    /// # Errors
+    /// The entry was not appended.
+    pub fn append(&self, zxid: Zxid, entry: &[u8]) -> Result<(), AppendError> {
+        self.log.borrow().append(zxid.to_u64(), entry)?;
+        let AppendTotals { entries, bytes } = self.taken.get();
+        self.taken.set(AppendTotals { entries: entries + 1, bytes: bytes + entry.len() as u64 });
+        self.work.notify();
+        Ok(())
+    }
+
+    /// Appends an entry for which [`room`](ServerLog::room) returned `Free`. If the entry is too long for the reserved
+    /// space, it is queued here until the log can take it.
+    pub fn append_or_queue(&self, zxid: Zxid, entry: &[u8]) {
+        let mut waiting = self.waiting.borrow_mut();
+        if waiting.is_empty() {
+            match self.append(zxid, entry) {
+                Ok(()) => return,
+                Err(error) => assert!(
+                    error != AppendError::TooLong,
+                    "{zxid} was prepared although it exceeds the maximum record length"
+                ),
+            }
+        }
+        waiting.push_back((zxid, entry.into()));
+    }
+
+    /// Appends as many queued entries as the log has space for.
+    pub fn append_queued(&self) {
+        let mut waiting = self.waiting.borrow_mut();
+        while let Some((zxid, entry)) = waiting.front()
+            && self.append(*zxid, entry).is_ok()
+        {
+            waiting.pop_front();
+        }
+    }
+
+    /// Returns the totals of appended entries.
+    pub fn taken(&self) -> AppendTotals {
+        self.taken.get()
+    }
+
+    /// Returns how much is durable.
+    pub fn synced(&self) -> Synced {
+        self.synced.get()
+    }
+
+    /// Returns whether the log can accept the next write, whatever its length.
+    pub fn room(&self) -> LogRoom {
+        let log = self.log.borrow();
+        let takes_it = self.waiting.borrow().is_empty() && log.has_room();
+        match (takes_it, self.is_disk_full.get() || log.is_low_on_space()) {
+            (true, _) => LogRoom::Free,
+            (false, false) => LogRoom::Soon,
+            (false, true) => LogRoom::Out,
+        }
+    }
+
+    /// Records whether the next segment currently cannot be created.
+    pub fn set_disk_full(&self, is_full: bool) {
+        self.is_disk_full.set(is_full);
+    }
+
+    /// Waits for any other sync, then makes all pending entries durable. See [`Log::sync`].
+    ///
+    /// # Errors
+    /// The log is permanently closed. The process must exit.
+    pub async fn sync(&self) -> Result<Synced, SyncError> {
+        self.sync_by(Wait::Async).await
+    }
+
+    /// Like [`sync`](ServerLog::sync), but `wait` selects whether the thread blocks.
+    ///
+    /// # Errors
+    /// As `sync`.
+    pub async fn sync_by(&self, wait: Wait) -> Result<Synced, SyncError> {
+        let _pass = self.syncing.lock().await;
+        self.sync_log(wait).await
+    }
+
+    /// Like [`sync`](ServerLog::sync), for a caller that already holds [`syncing`](ServerLog::syncing).
+    ///
+    /// # Errors
+    /// As `sync`.
+    pub async fn sync_locked(&self, _pass: &MutexGuard<'_>) -> Result<Synced, SyncError> {
+        self.sync_log(Wait::Async).await
+    }
+
+    async fn sync_log(&self, wait: Wait) -> Result<Synced, SyncError> {
+        let (log, taken) = (self.log(), self.taken.get());
+        let upto = Zxid::from_u64(log.sync_by(wait).await?);
+        self.note_synced(&log, upto, taken);
+        Ok(self.synced.get())
+    }
+
+    /// Records a completed sync. `before` holds the totals from when it started.
+    ///
+    /// A sync that crosses into another segment also writes the entries that arrived in the meantime. If nothing is
+    /// pending, those must be counted now, because no later sync would report them.
+    fn note_synced(&self, log: &Log<D>, upto: Zxid, before: AppendTotals) {
+        let taken = if log.pending() == 0 { self.taken.get() } else { before };
+        self.synced.set(Synced { upto, taken });
+    }
+
+    /// Writes an empty batch that proves that the last batch was durable. See [`Log::mark`].
+    ///
+    /// # Errors
+    /// As [`sync`](ServerLog::sync).
+    pub async fn mark(&self) -> Result<(), SyncError> {
+        let _pass = self.syncing.lock().await;
+        let (log, taken) = (self.log(), self.taken.get());
+        log.mark().await?;
+        self.note_synced(&log, Zxid::from_u64(log.durable_seq()), taken);
+        Ok(())
+    }
+
+    /// Continues the log in the next segment if `id` is the active one, and syncs. See [`Log::close_segment`].
+    ///
+    /// # Errors
+    /// As [`sync`](ServerLog::sync).
+    pub async fn close_segment(&self, id: SegmentId) -> Result<(), SyncError> {
+        let pass = self.syncing.lock().await;
+        self.log().close_segment(id);
+        self.sync_locked(&pass).await?;
+        // The sync task reports the entries that this sync included.
+        self.work.notify();
+        Ok(())
+    }
+
+    /// Returns the underlying log. It may be replaced at any await point.
+    pub fn log(&self) -> Rc<Log<D>> {
+        Rc::clone(&self.log.borrow())
+    }
+
+    /// Waits until the next segment is needed, and prepares it. Returns `None` if the log was replaced or preparation
+    /// was stopped in the meantime. The caller should then call it again.
+    pub async fn prepare_next(&self) -> Option<Result<(), PrepareError>> {
+        let log = self.log();
+        let wanted = async {
+            log.next_wanted().await;
+            Some(())
+        };
+        future::or(wanted, self.until_cancelled()).await?;
+        let _pass = self.lock_preparing(|| ()).await;
+        // An earlier cancellation was meant for an earlier preparation or another log.
+        self.cancel_prepare.take();
+        let log = self.log();
+        future::or(async { Some(log.prepare_next().await) }, self.until_cancelled()).await
+    }
+
+    async fn until_cancelled<T>(&self) -> Option<T> {
+        self.cancel_prepare.wait().await;
+        None
+    }
+
+    /// Cancels the preparation of a segment, and blocks further ones while the guard is held.
+    pub async fn stop_preparing(&self) -> MutexGuard<'_> {
+        self.lock_preparing(|| self.cancel_prepare.notify()).await
+    }
+
+    /// Finishes the preparation of a segment quickly, and blocks further ones while the guard is held.
+    pub async fn finish_preparing(&self) -> MutexGuard<'_> {
+        self.lock_preparing(|| self.log().hurry()).await
+    }
+
+    /// Locks `preparing` before any task that asks later. `interrupt` makes the current holder finish soon.
+    async fn lock_preparing(&self, interrupt: impl FnOnce()) -> MutexGuard<'_> {
+        let _next = self.next_to_prepare.lock().await;
+        interrupt();
+        self.preparing.lock().await
+    }
+
+    /// Replaces the underlying log, which must have no pending entries, and returns it. Requested purges applied to the
+    /// old log, and are cancelled.
+    pub fn switch(&self, log: Rc<Log<D>>, _pass: &MutexGuard<'_>) -> Rc<Log<D>> {
+        assert_eq!(self.log.borrow().pending(), 0, "a log must be synced before it is replaced");
+        self.cancel_purges();
+        self.is_disk_full.set(false);
+        let before = self.log.replace(log);
+        self.cancel_prepare.notify();
+        self.work.notify();
+        before
+    }
+
+    /// Records that a snapshot covers everything up to `oldest`, so that the next [`purge`](ServerLog::purge) may
+    /// remove older segments.
+    pub fn request_purge(&self, oldest: u64) {
+        self.purge_wanted.set(self.purge_wanted.get().max(oldest));
+    }
+
+    /// Cancels requested purges, because the snapshot that they relied on is gone or belongs to another log.
+    pub fn cancel_purges(&self) {
+        self.purge_wanted.set(0);
+        self.purge_deferred.set(0);
+    }
+
+    /// Replaces the holds. The next [`purge`](ServerLog::purge) removes what only the previous ones needed.
+    pub fn set_holds(&self, holds: BackupHolds) {
+        self.holds.replace(holds);
+        self.request_purge(self.purge_deferred.take());
+    }
+
+    /// Lowers the target of a purge to the oldest hold that is within the bound. A backup that is further behind needs a new
+    /// snapshot in any case, so nothing is kept for it.
+    fn limit_purge(&self, log: &Log<D>, wanted: u64) -> u64 {
+        let holds = self.holds.borrow();
+        let kept_bytes =
+            |position| (log.segments_before(wanted) - log.segments_before(position)) as u64 * log.options().segment_len;
+        let positions = holds.positions.iter().map(|position| position.to_u64());
+        let oldest = positions
+            .filter(|&position| (log.oldest()..wanted).contains(&position) && kept_bytes(position) <= holds.bytes_max)
+            .min();
+        self.purge_deferred.set(if oldest.is_some() { wanted } else { 0 });
+        oldest.unwrap_or(wanted)
+    }
+
+    /// Removes the segments that [`request_purge`](ServerLog::request_purge) has released. If a purge is already
+    /// running, this returns immediately, and the running purge handles the request.
+    pub async fn purge(&self) {
+        if self.is_purging.replace(true) {
+            return;
+        }
+        loop {
+            let _pass = self.purging.lock().await;
+            let oldest = self.purge_wanted.take();
+            if oldest == 0 {
+                break;
+            }
+            let log = self.log();
+            let oldest = self.limit_purge(&log, oldest);
+            match log.purge_before(oldest).await {
+                Ok(0) => {}
+                Ok(segments) => tracing::info!(segments, below = %Zxid::from_u64(oldest), "log purged"),
+                Err(error) => tracing::warn!("cannot purge the log: {}", with_cause(&error)),
+            }
+        }
+        self.is_purging.set(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: such entries were never counted as synced, so backpressure stopped reading from clients
+    /// forever, and no further write triggered another sync.
+    #[test]
+    fn entries_appended_during_a_segment_rollover_are_counted_as_synced() {
+        const ENTRY: &[u8] = &[7; 32 << 10];
+        let dir = tempfile::tempdir().expect("a directory");
+        runtime::Executor::new(None).unwrap().run(async {
+            let options = storage::LogOptions { record_len_max: 64 << 10, ..storage::LogOptions::new(dir.path(), 7) };
+            let opened = Log::open(OsDisk::new(), options.with_segment_len(1 << 20), 0, |_, _| Ok(()), |_, _| ()).await;
+            let log = ServerLog::new(opened.expect("a new log").0);
+            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
+            let mut last = 0;
+            let append = |log: &ServerLog, last: &mut u64| {
+                *last += 1;
+                log.append(Zxid::from_u64(*last), ENTRY).expect("there is room");
+            };
+            // Start in a segment that is two thirds full, and cross into the next.
+            for count in [10, 10, 14] {
+                log.sync().await.expect("the disk works");
+                (0..count).for_each(|_| append(&log, &mut last));
+            }
+            let meanwhile = async { append(&log, &mut last) };
+            future::zip(async { log.sync().await.expect("the disk works") }, meanwhile).await;
+            assert_eq!(log.log().pending(), 0, "the sync included the concurrent entry");
+            assert_eq!(log.synced().taken, log.taken.get());
+        });
+    }
+
+    /// Regression test: the cancelled task took the lock again, and a reload waited 40 s for the next segment.
+    #[test]
+    fn a_cancelled_preparation_does_not_restart_before_the_lock_is_handed_over() {
+        let dir = tempfile::tempdir().expect("a directory");
+        runtime::Executor::new(None).unwrap().run(async {
+            let options = storage::LogOptions::new(dir.path(), 7).with_segment_len(1 << 20);
+            let opened = Log::open(OsDisk::new(), options, 0, |_, _| Ok(()), |_, _| ()).await;
+            let log = ServerLog::new(opened.expect("a new log").0);
+            let prepare = async {
+                while log.prepare_next().await.is_none() {}
+                false
+            };
+            let stop = async {
+                let _stopped = log.stop_preparing().await;
+                true
+            };
+            assert!(future::or(prepare, stop).await, "the segment was completed first");
+        });
+    }
+
+    #[test]
+    fn entries_after_an_oversized_entry_stay_in_order() {
+        const LONG: usize = 3 << 20;
+        let dir = tempfile::tempdir().expect("a directory");
+        let options = storage::LogOptions { record_len_max: LONG, ..storage::LogOptions::new(dir.path(), 7) };
+        let options = options.with_segment_len(1 << 20);
+        runtime::Executor::new(None).unwrap().run(async {
+            let opened = Log::open(OsDisk::new(), options.clone(), 0, |_, _| Ok(()), |_, _| ()).await;
+            let log = ServerLog::new(opened.expect("a new log").0);
+            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
+            let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
+            assert_eq!(log.room(), LogRoom::Free);
+            entries.iter().zip(1..).for_each(|(entry, zxid)| log.append_or_queue(Zxid::from_u64(zxid), entry));
+            assert_eq!((log.room(), log.log().last_seq()), (LogRoom::Soon, 1));
+            log.sync().await.expect("the disk works");
+            log.append_queued();
+            // The long entry has requested a longer segment by now.
+            log.prepare_next().await.expect("the log is not replaced").expect("the disk has room");
+            while log.room() != LogRoom::Free {
+                log.append_queued();
+                log.sync().await.expect("the disk works");
+                log.log().prepare_next().await.expect("the disk has room");
+            }
+            assert_eq!((log.synced().upto, log.synced().taken.entries), (Zxid::from_u64(3), 3));
+        });
+    }
+}

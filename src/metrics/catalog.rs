@@ -1,0 +1,151 @@
+//! Descriptions of all metrics, from which docs/reference/metrics.md is generated.
+//!
+//! Counters, summaries and latencies are described where they are defined, in `names`. Gauges have no table of their
+//! own, so they are listed here, and tests/suite/reference/metrics.rs compares the lists with a running ensemble.
+
+use crate::families::LATENCY_ALIASES;
+use crate::names::{Counter, Latency, Summary};
+
+/// A value that is read from the server's state when the metrics are requested.
+#[derive(Clone, Copy, Debug)]
+pub struct Gauge {
+    /// The name, without the prefixes that `mntr` adds.
+    pub name: &'static str,
+    /// Whether the value is text. Only `mntr` reports text.
+    pub is_text: bool,
+    /// What the value means, in Markdown.
+    pub description: &'static str,
+}
+
+/// Gauges of every server.
+pub const SERVER: &[Gauge] = &[
+    text("version", "The ZooKeeper version that the server is compatible with."),
+    text("server_state", "The role: `standalone`, `leader`, `follower`, `observer` or `read-only`."),
+    number("uptime", "Milliseconds since the server entered its current role."),
+    number("avg_latency", "The average latency of requests, ms."),
+    number("min_latency", "The lowest latency of a request, ms."),
+    number("max_latency", "The highest latency of a request, ms."),
+    number("packets_received", "Frames read from clients, including four-letter commands."),
+    number("packets_sent", "Frames written to clients."),
+    number("num_alive_connections", "Open client connections."),
+    number("outstanding_requests", "Requests that were received and are not answered yet."),
+    number("outstanding_txns", "Transactions that are prepared and not committed yet."),
+    number("znode_count", "Znodes in the tree."),
+    number("watch_count", "Watches set by this server's clients."),
+    number("ephemerals_count", "Ephemeral znodes in the tree."),
+    number("approximate_data_size", "The approximate size of all paths and data, bytes."),
+    number("global_sessions", "Sessions that every member knows."),
+    number("local_sessions", "Sessions that only this server knows."),
+    number("open_file_descriptor_count", "Open file descriptors."),
+    number("max_file_descriptor_count", "The limit on open file descriptors."),
+    number("last_client_response_size", "The size of the latest reply in bytes, or -1 before the first."),
+    number("min_client_response_size", "The size of the smallest reply in bytes, or -1 before the first."),
+    number("max_client_response_size", "The size of the largest reply in bytes, or -1 before the first."),
+    number("auth_failed_count", "Failed client authentications."),
+    number("non_mtls_remote_conn_count", "Connections without TLS from addresses other than loopback."),
+    number("non_mtls_local_conn_count", "Connections without TLS from loopback."),
+    number("outstanding_tls_handshake", "TLS handshakes in progress."),
+    number("log_has_room", "1 if the transaction log accepts writes, or 0 if the disk is full."),
+    number("connection_memory_bytes", "The memory that all client connections hold."),
+    number("connection_memory_limit_bytes", "The limit set by `ringkeeper.connectionMemoryMb`."),
+    number("result_buffer_bytes", "The memory that holds recent results for sessions that a proxy moves."),
+    number("connections_not_read", "Connections that are paused by backpressure."),
+    number("draining", "1 if the server is being drained and refuses clients, otherwise 0."),
+    number(
+        "self_heal_waiting",
+        "1 while this member's data is damaged and it waits for a leader's state, otherwise 0.",
+    ),
+    number("longest_turn_ms", "The longest turn of any executor since the start or `srst`, in milliseconds."),
+    number("log_messages_dropped", "Lines of log output that were dropped."),
+    number("scrub_last_pass_time_seconds", "When the scrubber completed its last pass, since the Unix epoch, or 0."),
+    number("connection_drop_probability", "The probability that the connection throttle drops a handshake."),
+];
+
+/// Gauges of the members of an ensemble.
+pub const MEMBER: &[Gauge] = &[
+    text("peer_state", "The member's role and phase, such as `following - broadcast`."),
+    number("quorum_size", "Voting members in the ensemble."),
+    number("current_epoch", "The last epoch whose history this member adopted."),
+    number("leader_id", "The server id of the leader, or -1 if there is none."),
+    number("suspicions_count", "How often this member gave up on another that was silent or made no progress."),
+    number("pending_syncs", "Sync requests that are not answered yet."),
+    number("observer_master_id", "The server id of the leader. Only observers report it."),
+];
+
+/// Gauges of a leader. `<id>` stands for the server id of another member.
+pub const LEADER: &[Gauge] = &[
+    number("leader_uptime", "Milliseconds since this member became leader."),
+    number("last_proposal_size", "The size of the latest proposal in bytes, or -1 before the first."),
+    number("min_proposal_size", "The size of the smallest proposal in bytes, or -1 before the first."),
+    number("max_proposal_size", "The size of the largest proposal in bytes, or -1 before the first."),
+    number("learners", "Connected followers and observers."),
+    number("followers", "Connected followers."),
+    number("synced_followers", "Followers that are synchronized and serving."),
+    number("synced_observers", "Observers that are synchronized and serving."),
+    number("synced_non_voting_followers", "Synchronized followers that are joining and do not vote yet."),
+    number("members_left_behind", "Members that were disconnected because they lagged too far."),
+    text("member_<id>_state", "The state of another member: `up`, `lagging` or `down`."),
+    text("member_<id>_last_zxid", "The last zxid of that member."),
+    number("member_<id>_lag_zxids", "The number of transactions by which that member lags."),
+    number("member_<id>_lag_ms", "The approximate age of the oldest transaction that the member lacks."),
+    number("member_<id>_last_seen_ms", "The time since the last message from that member."),
+];
+
+/// Gauges with one value for each top-level znode that has quotas.
+pub const QUOTA: &[Gauge] = &[
+    number("quota_count_limit_per_namespace", "The sum of the limits on znodes, or -1 if there is none."),
+    number("quota_bytes_limit_per_namespace", "The sum of the limits on bytes, or -1 if there is none."),
+    number("quota_count_usage_per_namespace", "The number of znodes that are under a quota."),
+    number("quota_bytes_usage_per_namespace", "The number of bytes that are under a quota."),
+];
+
+/// Gauges of a server that uses TLS.
+pub const TLS: &[Gauge] = &[
+    number("key_store_expiry_seconds", "The time until the first certificate in a key store expires."),
+    number("trust_store_expiry_seconds", "The time until the first certificate in a trust store expires."),
+];
+
+/// The names and descriptions of the metrics that are neither gauges of `mntr` nor defined in `names`.
+const OTHERS: &[(&str, &str)] = &[
+    ("sync_processor_queue_flush_time_ms", "The same values as `fsynctime`, with percentiles."),
+    (
+        "learner_handler_qp_size",
+        "Transactions that a learner has not acknowledged, on the leader. The key is its server id.",
+    ),
+    ("learner_handler_qp_time_ms", "The lag of a learner, on the leader, ms. The key is its server id."),
+    (
+        "read_per_namespace",
+        "Bytes of each read: path, data or children's names, and 68. The key is the top-level znode.",
+    ),
+    ("write_per_namespace", "Bytes of each create, set and delete: path and data. The key is the top-level znode."),
+    ("quota_exceeded_error_per_namespace", "Requests rejected by a hard quota. The key is the top-level znode."),
+    ("process_cpu_seconds_total", "User and system CPU time of the process."),
+    ("process_start_time_seconds", "The start time of the process, since the Unix epoch."),
+    ("process_open_fds", "Open file descriptors."),
+    ("process_max_fds", "The limit on open file descriptors."),
+    ("process_virtual_memory_bytes", "The virtual memory size of the process."),
+    ("process_resident_memory_bytes", "The resident memory size of the process."),
+    ("ringkeeper_certificate_expiry_seconds", "The time until a certificate expires. Reported only with TLS."),
+];
+
+/// Returns the description of the metric `name`, in Markdown. Returns `None` for a [`Gauge`] or an unknown name.
+pub fn description(name: &str) -> Option<String> {
+    if let Some((_, source, _)) = LATENCY_ALIASES.into_iter().find(|(alias, ..)| *alias == name) {
+        return Some(format!("The same values as `{}`, in ms.", Latency::NAMES[source as usize]));
+    }
+    let tables = [
+        (Counter::NAMES, Counter::DESCRIPTIONS),
+        (Summary::NAMES, Summary::DESCRIPTIONS),
+        (Latency::NAMES, Latency::DESCRIPTIONS),
+    ];
+    let defined = tables.into_iter().flat_map(|(names, texts)| names.iter().copied().zip(texts.iter().copied()));
+    defined.chain(OTHERS.iter().copied()).find(|(known, _)| *known == name).map(|(_, text)| text.trim().to_owned())
+}
+
+const fn number(name: &'static str, description: &'static str) -> Gauge {
+    Gauge { name, is_text: false, description }
+}
+
+const fn text(name: &'static str, description: &'static str) -> Gauge {
+    Gauge { name, is_text: true, description }
+}

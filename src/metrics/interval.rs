@@ -1,0 +1,76 @@
+//! Differences between two readings of the metrics.
+//!
+//! Invariant: after a reset, all current values count as new, so a difference is never negative.
+
+use crate::{Counter, Latency, Metrics, Summary};
+
+/// The statistics of one latency over an interval.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Interval {
+    /// The number of durations.
+    pub count: u64,
+    /// The median, in us.
+    pub p50_us: u64,
+    /// The 99th percentile, in us.
+    pub p99_us: u64,
+}
+
+impl Metrics {
+    /// Returns the increase of `counter` since `before`.
+    pub fn counted_since(&self, before: &Metrics, counter: Counter) -> u64 {
+        increase(self.counter_value(counter), before.counter_value(counter))
+    }
+
+    /// Returns the sum of the values of `summary` recorded since `before`.
+    pub fn sum_since(&self, before: &Metrics, summary: Summary) -> u64 {
+        increase(self.summaries[summary as usize].sum(), before.summaries[summary as usize].sum())
+    }
+
+    /// Returns the statistics of `latency` since `before`, or `None` if nothing was recorded. Both readings must be the
+    /// result of a merge.
+    pub fn timed_since(&self, before: &Metrics, latency: Latency) -> Option<Interval> {
+        let (now, before) =
+            (&self.latencies[latency as usize].histogram, &before.latencies[latency as usize].histogram);
+        let mut these = now.clone();
+        if these.subtract(before).is_err() {
+            these.clone_from(now);
+        }
+        let at = |quantile| these.value_at_quantile(quantile);
+        (!these.is_empty()).then(|| Interval { count: these.len(), p50_us: at(0.5), p99_us: at(0.99) })
+    }
+}
+
+fn increase(now: u64, before: u64) -> u64 {
+    now.checked_sub(before).unwrap_or(now)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn merged(times_us: &[u64]) -> Metrics {
+        let (mut frontend, mut all) = (Metrics::new(), Metrics::new());
+        times_us.iter().for_each(|us| frontend.time(Latency::Update, Duration::from_micros(*us)));
+        frontend.count(Counter::Commits, times_us.len() as u64);
+        all.merge(&frontend);
+        all
+    }
+
+    #[test]
+    fn percentiles_are_those_of_the_interval() {
+        let (before, now) = (merged(&[9_000; 50]), merged(&[[9_000; 50], [100; 50]].concat()));
+        let interval = now.timed_since(&before, Latency::Update).unwrap();
+        assert_eq!((interval.count, interval.p50_us, interval.p99_us), (50, 100, 100));
+        assert_eq!(now.counted_since(&before, Counter::Commits), 50);
+        assert_eq!(now.timed_since(&now, Latency::Update), None);
+    }
+
+    #[test]
+    fn after_a_reset_everything_is_new() {
+        let (before, now) = (merged(&[9_000; 50]), merged(&[100; 2]));
+        assert_eq!(now.timed_since(&before, Latency::Update).map(|interval| interval.count), Some(2));
+        assert_eq!(now.counted_since(&before, Counter::Commits), 2);
+    }
+}

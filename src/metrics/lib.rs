@@ -1,0 +1,236 @@
+//! The metrics of one frontend, under ZooKeeper's metric names.
+//!
+//! As in ZooKeeper there are three kinds: counters, summaries (average, minimum, maximum, count, sum) and latencies,
+//! which are summaries with percentiles. The percentiles come from an HDR histogram instead of ZooKeeper's sample of
+//! 4096 values.
+//!
+//! ```text
+//! names      the list of metrics
+//! namespaces reads and writes by top-level znode
+//! stats      histograms and their summary statistics
+//! families   all metrics by name, for the exporters
+//! catalog    descriptions of all metrics, for the reference
+//! interval   differences between two readings
+//! window     percentiles of the last minutes
+//! ```
+//!
+//! Each frontend has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are read.
+//! Gauges are not stored here: they are read from the server's state when `mntr` runs.
+
+mod aliases;
+pub mod catalog;
+pub mod families;
+pub mod interval;
+mod names;
+pub mod namespaces;
+mod stats;
+pub mod window;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ids::Sid;
+
+pub use names::{Counter, Latency, Summary};
+use namespaces::Namespaces;
+use stats::LATENCY_MAX_US;
+pub use stats::{LatencyHistogram, RequestLatency, Sizes, SummaryStats, ValueHistogram, decimal_text};
+
+/// Maximum number of top-level znodes whose quota violations are counted separately.
+const NAMESPACES_MAX: usize = 1000;
+
+/// The metrics of one role on one frontend.
+#[derive(Clone, Debug)]
+pub struct Metrics {
+    counters: Vec<u64>,
+    summaries: Vec<ValueHistogram>,
+    latencies: Vec<LatencyHistogram>,
+    /// The lag of each learner of this leader, in unacknowledged transactions and in ms.
+    learners: BTreeMap<Sid, [ValueHistogram; 2]>,
+    /// Requests rejected by a hard quota, by the first path component.
+    over_quota: BTreeMap<Box<str>, u64>,
+    /// Reads and writes by the first path component.
+    pub namespaces: Namespaces,
+    /// Frames read, including four-letter commands.
+    pub packets_received: u64,
+    /// Frames written.
+    pub packets_sent: u64,
+    /// Latency of requests, for `srvr`.
+    pub requests: RequestLatency,
+    /// Sizes of replies.
+    pub responses: Sizes,
+    /// Sizes of this leader's proposals.
+    pub proposals: Sizes,
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        Metrics::new()
+    }
+}
+
+impl Metrics {
+    /// Creates empty metrics.
+    pub fn new() -> Metrics {
+        Metrics {
+            counters: vec![0; Counter::NAMES.len()],
+            summaries: vec![ValueHistogram::default(); Summary::NAMES.len()],
+            latencies: Latency::units_us().map(LatencyHistogram::new).collect(),
+            learners: BTreeMap::new(),
+            over_quota: BTreeMap::new(),
+            namespaces: Namespaces::default(),
+            packets_received: 0,
+            packets_sent: 0,
+            requests: RequestLatency::default(),
+            responses: Sizes::default(),
+            proposals: Sizes::default(),
+        }
+    }
+
+    /// Increases `counter` by `by`.
+    pub fn count(&mut self, counter: Counter, by: u64) {
+        self.counters[counter as usize] = self.counters[counter as usize].saturating_add(by);
+    }
+
+    /// Returns the value of `counter`.
+    pub fn counter_value(&self, counter: Counter) -> u64 {
+        self.counters[counter as usize]
+    }
+
+    /// Records one `value` of `summary`.
+    pub fn record(&mut self, summary: Summary, value: u64) {
+        self.summaries[summary as usize].add(value);
+    }
+
+    /// Returns the duration of the longest turn, in ms.
+    pub fn longest_turn_ms(&self) -> u64 {
+        self.summaries[Summary::TurnTime as usize].stats().max
+    }
+
+    /// Records a learner's lag.
+    pub fn record_learner_lag(&mut self, learner: Sid, txns: u64, ms: u64) {
+        let [size, time] = self.learners.entry(learner).or_default();
+        size.add(txns);
+        time.add(ms);
+    }
+
+    /// Counts a request for `path` that was rejected by a hard quota.
+    pub fn over_quota(&mut self, path: &str) {
+        let namespace = namespaces::quota_key(path.split('/').nth(1).unwrap_or_default());
+        if self.over_quota.len() < NAMESPACES_MAX || self.over_quota.contains_key(&*namespace) {
+            *self.over_quota.entry(namespace.into()).or_default() += 1;
+        }
+    }
+
+    /// Records one duration of `latency`.
+    pub fn time(&mut self, latency: Latency, took: Duration) {
+        self.time_many(latency, took, 1);
+    }
+
+    /// Records `count` requests that each took `took`. The requests of one batch share a clock reading.
+    pub fn time_many(&mut self, latency: Latency, took: Duration, count: u64) {
+        let us = took.as_micros().min(u128::from(LATENCY_MAX_US)) as u64;
+        self.latencies[latency as usize].add(us, count);
+    }
+
+    /// Records `count` requests answered after `took`, for the latencies in `srvr`.
+    pub fn answered(&mut self, took: Duration, count: u64) {
+        self.requests.add(took.as_millis() as u64, count);
+    }
+
+    /// Records one reply of `bytes`, including the header.
+    pub fn responded(&mut self, bytes: u32) {
+        self.responses.add(bytes as usize);
+        self.count(Counter::ResponseBytes, u64::from(bytes));
+    }
+
+    /// Records a proposal of `len` bytes, as sent to learners.
+    pub fn proposed(&mut self, len: usize) {
+        self.proposals.add(len);
+        self.count(Counter::Proposals, 1);
+    }
+
+    /// Resets all metrics, for `srst`.
+    pub fn reset(&mut self) {
+        *self = Metrics::new();
+    }
+
+    /// Adds another frontend's metrics to these.
+    pub fn merge(&mut self, other: &Metrics) {
+        for (mine, theirs) in self.counters.iter_mut().zip(&other.counters) {
+            *mine = mine.saturating_add(*theirs);
+        }
+        for (mine, theirs) in self.summaries.iter_mut().zip(&other.summaries) {
+            mine.merge(theirs);
+        }
+        for (mine, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
+            mine.merge(theirs);
+        }
+        for (learner, theirs) in &other.learners {
+            let mine = self.learners.entry(*learner).or_default();
+            mine.iter_mut().zip(theirs).for_each(|(mine, theirs)| mine.merge(theirs));
+        }
+        for (namespace, count) in &other.over_quota {
+            *self.over_quota.entry(namespace.clone()).or_default() += count;
+        }
+        self.namespaces.merge(&other.namespaces);
+        self.packets_received += other.packets_received;
+        self.packets_sent += other.packets_sent;
+        let (mine, theirs) = (&mut self.requests, &other.requests);
+        if theirs.count > 0 {
+            mine.min_ms = if mine.count == 0 { theirs.min_ms } else { mine.min_ms.min(theirs.min_ms) };
+            mine.max_ms = mine.max_ms.max(theirs.max_ms);
+            mine.sum_ms += theirs.sum_ms;
+            mine.count += theirs.count;
+        }
+        self.responses.merge(other.responses);
+        self.proposals.merge(other.proposals);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn averages_have_one_to_four_decimals() {
+        assert_eq!(decimal_text(0.0), "0.0");
+        assert_eq!(decimal_text(8.888_88), "8.8889");
+        assert_eq!(decimal_text(2.5), "2.5");
+        assert_eq!(decimal_text(10.0), "10.0");
+    }
+
+    #[test]
+    fn merging_two_cores_keeps_extremes_and_sums() {
+        let (mut one, mut two) = (Metrics::new(), Metrics::new());
+        one.record(Summary::Fsync, 4);
+        two.record(Summary::Fsync, 2);
+        two.record(Summary::Fsync, 9);
+        two.time(Latency::StageSync, Duration::from_micros(120));
+        two.answered(Duration::from_millis(3), 2);
+        one.merge(&two);
+        let mut text = String::new();
+        families::write_mntr(&one, &mut text);
+        for expected in
+            ["zk_min_fsynctime\t2", "zk_max_fsynctime\t9", "zk_sum_fsynctime\t15", "zk_cnt_stage_sync_us\t1"]
+        {
+            assert!(text.contains(expected), "{expected} is missing in\n{text}");
+        }
+        assert_eq!(one.requests.average_text(), "3.0");
+    }
+
+    #[test]
+    fn sizes_begin_with_the_first_message() {
+        let (mut one, mut two) = (Metrics::new(), Metrics::new());
+        assert_eq!(one.proposals, Sizes { last: -1, min: -1, max: -1 });
+        for len in [48, 97, 78] {
+            two.proposed(len);
+        }
+        one.merge(&two);
+        one.merge(&Metrics::new());
+        assert_eq!(one.proposals, Sizes { last: 78, min: 48, max: 97 });
+        one.responded(20);
+        one.reset();
+        assert_eq!(one.responses, Sizes::default());
+    }
+}

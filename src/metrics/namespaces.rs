@@ -1,0 +1,181 @@
+//! Reads and writes by namespace, which is ZooKeeper's term for the first component of a path.
+//!
+//! Clients choose the names, so their number and length are bounded, and [`key`] escapes them. Only operations on
+//! existing znodes are recorded. Recording allocates only for the first operation in a namespace.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use tree::txn::TxnOp;
+
+use crate::stats::{QUANTILES, SummaryStats};
+
+/// The most namespaces that are recorded separately. Each adds up to ten lines to `mntr`.
+const NAMESPACES_MAX: usize = 256;
+/// Longer names are truncated to this many bytes.
+const NAME_LEN_MAX: usize = 64;
+/// The name under which all further namespaces are recorded.
+const OTHER: &str = "_other";
+/// What ZooKeeper adds to the size of a read for the znode's `Stat`.
+const STAT_BYTES: usize = 68;
+/// The number of operations that the median covers. A histogram for each namespace would make status queries slow.
+const RECENT: usize = 16;
+
+/// The traffic of each namespace.
+#[derive(Clone, Debug, Default)]
+pub struct Namespaces {
+    /// Sorted by name.
+    all: Vec<(Box<[u8]>, Traffic)>,
+    other: Traffic,
+    /// The index of the last namespace that was used, which is usually the next one too.
+    last: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Traffic {
+    reads: OperationSizes,
+    writes: OperationSizes,
+}
+
+#[derive(Clone, Debug, Default)]
+struct OperationSizes {
+    count: u64,
+    sum: u64,
+    min: u64,
+    max: u64,
+    /// A ring, indexed by `count`.
+    recent: [u32; RECENT],
+}
+
+/// Returns the form of a namespace in metrics. Bytes other than ASCII letters, digits, `_`, `-` and `.` become `_` and
+/// two hex digits, because monitoring agents split `mntr` at white space and reject other characters.
+pub fn key(name: &[u8]) -> String {
+    let mut key = String::new();
+    for &byte in name.iter().take(NAME_LEN_MAX) {
+        if byte.is_ascii_alphanumeric() || b"_-.".contains(&byte) {
+            key.push(char::from(byte));
+        } else {
+            // Writing into a String cannot fail.
+            let _ = write!(key, "_{byte:02X}");
+        }
+    }
+    key
+}
+
+/// Returns the form of a namespace in the quota metrics: the name itself, unless that would break a line of `mntr`.
+pub fn quota_key(name: &str) -> String {
+    let breaks_line = name.contains(|letter: char| letter.is_whitespace() || letter.is_control());
+    if breaks_line { key(name.as_bytes()) } else { name.to_owned() }
+}
+
+impl Namespaces {
+    /// Records a read of `path` that returned `len` bytes of data or of children's names.
+    pub fn read(&mut self, path: &str, len: usize) {
+        if let Some(traffic) = self.of_path(path) {
+            traffic.reads.add(path.len() + len + STAT_BYTES);
+        }
+    }
+
+    /// Records each znode that a committed operation creates, sets or deletes.
+    pub fn written(&mut self, op: &TxnOp) {
+        match op {
+            TxnOp::Create(create) => self.write(&create.path, create.data.as_deref()),
+            TxnOp::SetData(set) | TxnOp::Reconfig(set) => self.write(&set.path, set.data.as_deref()),
+            TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => self.write(path, None),
+            TxnOp::CloseSession { paths } => paths.iter().flatten().for_each(|path| self.write(path, None)),
+            TxnOp::Multi(ops) if ops.iter().any(|op| matches!(op, TxnOp::Error(_))) => {}
+            TxnOp::Multi(ops) => ops.iter().for_each(|op| self.written(op)),
+            TxnOp::Error(_) | TxnOp::CreateSession { .. } | TxnOp::SetAcl { .. } | TxnOp::Check { .. } => {}
+        }
+    }
+
+    /// Adds another frontend's traffic.
+    pub(super) fn merge(&mut self, other: &Namespaces) {
+        other.all.iter().for_each(|(name, traffic)| self.named(name).merge(traffic));
+        self.other.merge(&other.other);
+    }
+
+    /// Returns the metric name, key and statistics of each namespace with reads, and of each with writes.
+    pub(super) fn summaries(&self) -> Vec<(&'static str, String, SummaryStats)> {
+        // Different names can have the same key, and Prometheus rejects a series that appears twice.
+        let mut by_key = BTreeMap::from([(OTHER.to_owned(), self.other.clone())]);
+        self.all.iter().for_each(|(name, traffic)| by_key.entry(key(name)).or_default().merge(traffic));
+        let mut all = Vec::new();
+        for (key, Traffic { reads, writes }) in by_key {
+            let both = [("read_per_namespace", reads), ("write_per_namespace", writes)].into_iter();
+            all.extend(
+                both.filter(|(_, sizes)| sizes.count > 0).map(|(name, sizes)| (name, key.clone(), sizes.stats())),
+            );
+        }
+        all
+    }
+
+    fn write(&mut self, path: &str, data: Option<&[u8]>) {
+        if let Some(traffic) = self.of_path(path) {
+            traffic.writes.add(path.len() + data.map_or(0, <[u8]>::len));
+        }
+    }
+
+    /// Returns `None` for the root, which is in no namespace.
+    fn of_path(&mut self, path: &str) -> Option<&mut Traffic> {
+        let rest = path.as_bytes().get(1..)?;
+        let len = rest.iter().take(NAME_LEN_MAX).take_while(|byte| **byte != b'/').count();
+        (len > 0).then(|| self.named(&rest[..len]))
+    }
+
+    fn named(&mut self, name: &[u8]) -> &mut Traffic {
+        if self.all.get(self.last).is_none_or(|(last, _)| **last != *name) {
+            self.last = match self.all.binary_search_by(|(known, _)| (**known).cmp(name)) {
+                Ok(index) => index,
+                Err(_) if self.all.len() == NAMESPACES_MAX => return &mut self.other,
+                Err(index) => {
+                    self.all.insert(index, (name.into(), Traffic::default()));
+                    index
+                }
+            };
+        }
+        &mut self.all[self.last].1
+    }
+}
+
+impl Traffic {
+    fn merge(&mut self, other: &Traffic) {
+        self.reads.merge(&other.reads);
+        self.writes.merge(&other.writes);
+    }
+}
+
+impl OperationSizes {
+    fn add(&mut self, len: usize) {
+        let bytes = len as u64;
+        self.min = if self.count == 0 { bytes } else { self.min.min(bytes) };
+        self.max = self.max.max(bytes);
+        self.sum = self.sum.saturating_add(bytes);
+        self.recent[self.count as usize % RECENT] = u32::try_from(len).unwrap_or(u32::MAX);
+        self.count += 1;
+    }
+
+    /// The median is that of the side with more operations.
+    fn merge(&mut self, other: &OperationSizes) {
+        if other.count == 0 {
+            return;
+        }
+        if other.count > self.count {
+            self.recent = other.recent;
+        }
+        self.min = if self.count == 0 { other.min } else { self.min.min(other.min) };
+        self.max = self.max.max(other.max);
+        self.sum = self.sum.saturating_add(other.sum);
+        self.count += other.count;
+    }
+
+    /// There must be at least one operation.
+    fn stats(&self) -> SummaryStats {
+        // No operation has the size 0, which marks an unused place in the ring.
+        let mut recent: Vec<u32> = self.recent.into_iter().filter(|bytes| *bytes > 0).collect();
+        recent.sort_unstable();
+        let at = QUANTILES.map(|quantile| u64::from(recent[((recent.len() - 1) as f64 * quantile) as usize]));
+        let OperationSizes { count, sum, min, max, .. } = *self;
+        SummaryStats { count, recent: recent.len() as u64, sum, min, max, at }
+    }
+}

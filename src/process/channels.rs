@@ -1,0 +1,69 @@
+//! The requests that the admin thread sends to the executors that own the data.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use ids::Zxid;
+use runtime::request_channel::RequestChannel;
+use tree::acl::{Acl, Identity};
+use tree::stat::Stat;
+
+/// A request to view a node.
+#[derive(Clone, Debug)]
+pub struct NodeQuery {
+    /// The node's path.
+    pub path: Box<str>,
+    /// The caller's identities.
+    pub identities: Vec<Identity>,
+    /// List only children that sort after this name.
+    pub after: Box<str>,
+    /// List only children whose name contains this string.
+    pub part: Box<str>,
+}
+
+/// A node as the web page displays it.
+#[derive(Clone, Debug)]
+pub struct NodeView {
+    /// The node's Stat.
+    pub stat: Stat,
+    /// The beginning of its data, or `None` for null.
+    pub data: Option<Vec<u8>>,
+    /// The node's ACL, as `getAcl` returns it.
+    pub acl: Vec<Acl>,
+    /// The first matching children, sorted by name. The Stat is `None` if the caller may not read the child.
+    pub children: Vec<(Box<str>, Option<Stat>)>,
+    /// Whether more matching children follow.
+    pub has_more: bool,
+}
+
+/// The request channels that serve backups.
+#[derive(Clone, Default)]
+pub struct BackupChannels {
+    /// Returns encoded transactions from the log. A large range is returned only in part. `None` if its start has been
+    /// purged.
+    pub log: RequestChannel<LogRange, Option<Vec<(Zxid, Bytes)>>>,
+    /// The path of a newly written snapshot. `None` if writing it failed.
+    pub snapshots: RequestChannel<(), Option<PathBuf>>,
+    /// The last applied zxid after a sync with the leader. There is no reply if this member has no leader.
+    pub barriers: RequestChannel<(), Zxid>,
+    /// How far a backup has read, so that the log after that is kept.
+    pub positions: RequestChannel<BackupPosition, ()>,
+}
+
+/// A range of the log that a backup requests.
+#[derive(Clone, Copy, Debug)]
+pub struct LogRange {
+    /// The last transaction that the backup has.
+    pub after: Zxid,
+    /// The last transaction known to be committed. The log may contain later ones.
+    pub upto: Zxid,
+}
+
+/// How far a backup has read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BackupPosition {
+    /// An id that the backup chooses to distinguish itself from others.
+    pub backup: u32,
+    /// The last transaction that it has.
+    pub after: Zxid,
+}

@@ -1,0 +1,115 @@
+//! The error type of a server run.
+
+use std::path::PathBuf;
+use std::{error, io, iter};
+
+use runtime::RuntimeError;
+
+use crate::port;
+
+/// Why the server failed to start, or had to stop.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RunError {
+    /// A data directory cannot be used.
+    #[error(transparent)]
+    DataDirectory(Box<dyn error::Error + Send + Sync>),
+    /// The tree cannot be recovered from the data on disk.
+    #[error(transparent)]
+    Recovery(Box<dyn error::Error + Send + Sync>),
+    /// The server cannot listen on the client port.
+    #[error("cannot listen on {address}, port {port}: {source}{}", port::advice(*.port, .source))]
+    Listen {
+        /// The address to listen on.
+        address: String,
+        /// The port.
+        port: u16,
+        /// The error from the operating system.
+        source: io::Error,
+    },
+    /// The audit log cannot be opened.
+    #[error("cannot open the audit log {file}: {source}; check ringkeeper.audit.file")]
+    Audit {
+        /// The path of the audit log.
+        file: PathBuf,
+        /// The error from the operating system.
+        source: io::Error,
+    },
+    /// The runtime did not start.
+    #[error("cannot start the runtime: {0}")]
+    Runtime(#[source] Box<dyn error::Error + Send + Sync>),
+    /// The server could not continue safely.
+    #[error("{0}")]
+    Fatal(String),
+}
+
+impl RunError {
+    /// Returns whether every restart would fail in the same way until an operator acts.
+    pub fn is_permanent(&self) -> bool {
+        use io::ErrorKind::{NotFound, PermissionDenied, ReadOnlyFilesystem};
+        match self {
+            RunError::DataDirectory(_) => true,
+            // A system call can succeed later, but damaged data stays damaged.
+            RunError::Recovery(_) => self.io_cause().is_none(),
+            RunError::Listen { source, .. } | RunError::Audit { source, .. } => {
+                matches!(source.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem)
+            }
+            RunError::Runtime(_) | RunError::Fatal(_) => false,
+        }
+    }
+
+    /// Returns whether the cause is a full disk or quota.
+    pub fn is_out_of_space(&self) -> bool {
+        self.io_cause()
+            .is_some_and(|cause| matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+    }
+
+    fn io_cause(&self) -> Option<&io::Error> {
+        iter::successors(error::Error::source(self), |cause| cause.source()).find_map(|cause| cause.downcast_ref())
+    }
+}
+
+impl From<RuntimeError> for RunError {
+    fn from(error: RuntimeError) -> RunError {
+        RunError::Runtime(error.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::PathBuf;
+
+    use output::cause::with_cause;
+    use storage::{OpenError, TruncateError};
+
+    use super::*;
+
+    #[test]
+    fn damage_is_permanent_and_a_failed_system_call_is_not() {
+        let (path, source) = (PathBuf::from("/data/1"), io::Error::from(io::ErrorKind::OutOfMemory));
+        assert!(RunError::Recovery(OpenError::Missing { path: path.clone() }.into()).is_permanent());
+        assert!(!RunError::Recovery(OpenError::Io { doing: "map", path, source }.into()).is_permanent());
+    }
+
+    #[test]
+    fn each_cause_appears_once() {
+        let source = io::Error::other("the disk is gone");
+        let io = OpenError::Io { doing: "open", path: PathBuf::from("/data/1"), source };
+        assert_eq!(with_cause(&io).matches("the disk is gone").count(), 1, "{}", with_cause(&io));
+        let deep = TruncateError::Unreachable(storage::ReadError::Closed);
+        assert!(
+            with_cause(&deep).ends_with(": the log is closed because an earlier sync failed"),
+            "{}",
+            with_cause(&deep)
+        );
+    }
+
+    #[test]
+    fn a_recovery_error_includes_why_a_record_cannot_be_decoded() {
+        let path = PathBuf::from("/data/log.1");
+        let refused = OpenError::Refused { path, seq: 0x10_0000_0007, source: "unknown type 99".into() };
+        let text = with_cause(&RunError::Recovery(refused.into()));
+        assert!(text.ends_with("cannot be decoded: unknown type 99"), "{text}");
+    }
+}

@@ -1,0 +1,30 @@
+//! Returns unused memory to the operating system. The executable chooses the allocator, so it supplies the function.
+
+use std::sync::OnceLock;
+
+use runtime::blocking::ThreadPool;
+use tree::tree::Tree;
+
+/// A tree with fewer znodes is freed in about a millisecond.
+const DISCARD_ON_THREAD_NODES_MIN: usize = 10_000;
+
+static RELEASE: OnceLock<fn()> = OnceLock::new();
+
+/// Registers the function that makes the allocator release its free memory. Only the first call has an effect.
+pub fn set_release(release: fn()) {
+    let _ = RELEASE.set(release);
+}
+
+/// Frees a tree that has been replaced. A large one is freed on another thread, if one can be started.
+pub fn discard(tree: Tree) {
+    if tree.node_count() >= DISCARD_ON_THREAD_NODES_MIN {
+        drop(ThreadPool::serial("memory").spawn(move || drop(tree)));
+    }
+}
+
+/// Calls the registered function, if any. This can take hundreds of milliseconds, so it must not run on an executor.
+pub fn release() {
+    if let Some(release) = RELEASE.get() {
+        release();
+    }
+}

@@ -1,0 +1,69 @@
+//! What the scrubber shares with other roles: its metrics, its requests for snapshots, and the damaged snapshots that
+//! the replica must set aside.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ids::Zxid;
+use metrics::families::line;
+use metrics::{Counter, Metrics};
+use runtime::request_channel::RequestChannel;
+use storage::disk::{Disk, Metadata};
+
+/// The scrubber's shared state.
+#[derive(Debug, Default)]
+pub struct Scrubbing {
+    /// The bytes read since startup.
+    pub bytes: AtomicU64,
+    /// The passes completed since startup.
+    pub passes: AtomicU64,
+    /// The damaged files found since startup.
+    pub damaged_files: AtomicU64,
+    /// When the last pass ended, in seconds since 1970, or 0.
+    pub last_pass_s: AtomicI64,
+    /// Requests a new snapshot at this zxid or later, and returns its path. There is no reply if the tree has not reached
+    /// the zxid, or the snapshot was not written.
+    pub snapshots: RequestChannel<Zxid, Option<PathBuf>>,
+    damaged_snapshots: Mutex<Vec<SnapshotFile>>,
+}
+
+impl Scrubbing {
+    /// Adds the scrubber's counters to `metrics`.
+    pub fn count_into(&self, metrics: &mut Metrics) {
+        metrics.count(Counter::ScrubBytes, self.bytes.load(Ordering::Relaxed));
+        metrics.count(Counter::ScrubPasses, self.passes.load(Ordering::Relaxed));
+        metrics.count(Counter::ScrubDamagedFiles, self.damaged_files.load(Ordering::Relaxed));
+    }
+
+    /// Writes the scrubber's gauge as a line of `mntr`.
+    pub fn write_gauges(&self, out: &mut String) {
+        line(out, "", "scrub_last_pass_time_seconds", self.last_pass_s.load(Ordering::Relaxed));
+    }
+
+    /// Returns the damaged snapshots that have not been set aside yet.
+    pub fn damaged_snapshots(&self) -> MutexGuard<'_, Vec<SnapshotFile>> {
+        self.damaged_snapshots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One file with a snapshot's name. A later snapshot at the same zxid has the same name, but is another file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotFile {
+    /// The file's path.
+    pub path: PathBuf,
+    metadata: Metadata,
+}
+
+impl SnapshotFile {
+    /// Identifies the file at `path`.
+    pub async fn at(disk: &impl Disk, path: PathBuf) -> io::Result<SnapshotFile> {
+        Ok(SnapshotFile { metadata: disk.metadata_async(&path).await?, path })
+    }
+
+    /// Returns whether the file still has its name.
+    pub async fn is_in_place(&self, disk: &impl Disk) -> bool {
+        disk.metadata_async(&self.path).await.is_ok_and(|metadata| metadata == self.metadata)
+    }
+}

@@ -1,0 +1,194 @@
+//! The state through which the admin thread moves clients away from this server: orders to close connections, the
+//! draining flag, and the sessions that rebalancing has disconnected.
+//!
+//! The admin thread decides how many connections to close, and when (`admin/balance`). Each frontend finds them among its
+//! own (`serve/connection/shed.rs`).
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ids::{Millis, SessionId, Sid};
+use runtime::request_channel::RequestChannel;
+
+/// How long a session that rebalancing has disconnected is remembered, in ms.
+const REMEMBERED_MS: i64 = 600_000;
+/// The most sessions that are remembered. Rebalancing pauses at this number.
+const REMEMBERED_MAX: usize = 65_536;
+/// How long after its disconnection a session's first attempt to return is refused, in ms. A later attempt suggests that
+/// the client has found no other member.
+const REFUSED_WITHIN_MS: i64 = 3_000;
+/// Sessions with a shorter timeout are never refused, because a Java client may wait 2 s before each attempt.
+const REFUSED_TIMEOUT_MIN_MS: i32 = 10_000;
+
+/// A group of connections that an order may close.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Group {
+    /// The health connections of proxies.
+    HealthChecks,
+    /// Connections that do not come from `ringkeeper proxy`.
+    Direct,
+    /// All connections that come from `ringkeeper proxy`.
+    Proxied,
+    /// Direct connections whose sessions can move without harm.
+    Movable,
+    /// Each direct connection, with this probability in percent.
+    Percentage(u8),
+}
+
+/// Asks a frontend to close connections.
+#[derive(Clone, Copy, Debug)]
+pub struct ShedOrder {
+    /// The connections that may be closed.
+    pub group: Group,
+    /// The most connections to close.
+    pub count_max: usize,
+    /// Connections with unanswered requests stay open.
+    pub spares_busy: bool,
+}
+
+/// The result of a [`ShedOrder`].
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ShedOutcome {
+    /// Connections that were closed.
+    pub closed: usize,
+    /// Connections of the group that were spared because they were busy.
+    pub busy: usize,
+    /// The connections with a session when the order arrived, in all groups.
+    pub sessions: usize,
+}
+
+/// The state that draining and rebalancing share between threads.
+pub struct Shedding {
+    /// The channel to each frontend.
+    pub orders: Vec<RequestChannel<ShedOrder, ShedOutcome>>,
+    is_draining: AtomicBool,
+    /// The members that may take over leadership, until the replica has read them.
+    successors: Mutex<Vec<Sid>>,
+    recent: Mutex<RecentlyShed>,
+}
+
+impl Shedding {
+    pub(super) fn new(frontend_count: usize) -> Shedding {
+        Shedding {
+            orders: (0..frontend_count).map(|_| RequestChannel::default()).collect(),
+            is_draining: AtomicBool::new(false),
+            successors: Mutex::default(),
+            recent: Mutex::default(),
+        }
+    }
+
+    /// Whether the server refuses new sessions.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Starts or ends a drain.
+    pub fn set_draining(&self, is_draining: bool) {
+        self.is_draining.store(is_draining, Ordering::Relaxed);
+        self.request_handover(Vec::new());
+    }
+
+    /// Asks the replica to hand over leadership to the first of `successors` that can lead.
+    pub fn request_handover(&self, successors: Vec<Sid>) {
+        *self.successors.lock().unwrap_or_else(PoisonError::into_inner) = successors;
+    }
+
+    /// Returns the successors of a requested handover, once.
+    pub fn take_successors(&self) -> Vec<Sid> {
+        if !self.is_draining() {
+            return Vec::new();
+        }
+        std::mem::take(&mut self.successors.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the sessions that rebalancing has just disconnected.
+    pub fn recent(&self) -> MutexGuard<'_, RecentlyShed> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Shedding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Shedding").field("is_draining", &self.is_draining).finish_non_exhaustive()
+    }
+}
+
+/// How a member treats a session that it is asked to resume.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// The session was not disconnected recently.
+    Ordinary,
+    /// The session was just disconnected, and its client should try another member.
+    Refused,
+    /// The session has come back, and is not disconnected again.
+    Returned,
+}
+
+/// The sessions that rebalancing has disconnected in the last [`REMEMBERED_MS`].
+#[derive(Default)]
+pub struct RecentlyShed(HashMap<SessionId, Shed>);
+
+struct Shed {
+    at: Millis,
+    has_returned: bool,
+}
+
+impl RecentlyShed {
+    /// Records that a session was disconnected.
+    pub fn record(&mut self, session: SessionId, now: Millis) {
+        self.0.insert(session, Shed { at: now, has_returned: false });
+    }
+
+    /// Returns how many more sessions may be disconnected. The limit is one for each of the ensemble's `connections`,
+    /// which also bounds the harm to clients that return with a new session, and so cannot be recognized.
+    pub fn allowance(&mut self, connections: usize, now: Millis) -> usize {
+        self.0.retain(|_, shed| now < shed.at.plus(REMEMBERED_MS));
+        connections.min(REMEMBERED_MAX).saturating_sub(self.0.len())
+    }
+
+    /// Handles an attempt to resume a session.
+    pub fn admit(&mut self, session: SessionId, timeout_ms: i32, now: Millis) -> Admission {
+        let Some(shed) = self.0.get_mut(&session).filter(|shed| now < shed.at.plus(REMEMBERED_MS)) else {
+            return Admission::Ordinary;
+        };
+        let is_first = !std::mem::replace(&mut shed.has_returned, true);
+        if is_first && now < shed.at.plus(REFUSED_WITHIN_MS) && timeout_ms >= REFUSED_TIMEOUT_MIN_MS {
+            Admission::Refused
+        } else {
+            Admission::Returned
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Millis = Millis::new(0);
+
+    fn shed(count: usize) -> RecentlyShed {
+        let mut recent = RecentlyShed::default();
+        (1..=count as i64).for_each(|id| recent.record(SessionId::new(id), START));
+        recent
+    }
+
+    #[test]
+    fn only_a_prompt_first_return_with_a_long_timeout_is_refused() {
+        let mut recent = shed(3);
+        let mut admit = |id, timeout_ms, ms| recent.admit(SessionId::new(id), timeout_ms, START.plus(ms));
+        assert_eq!([admit(1, 30_000, 0), admit(1, 30_000, 0)], [Admission::Refused, Admission::Returned]);
+        assert_eq!(admit(2, REFUSED_TIMEOUT_MIN_MS - 1, 0), Admission::Returned);
+        assert_eq!(admit(3, 30_000, REFUSED_WITHIN_MS), Admission::Returned);
+        assert_eq!([admit(3, 30_000, REMEMBERED_MS), admit(4, 30_000, 0)], [Admission::Ordinary; 2]);
+    }
+
+    #[test]
+    fn disconnections_are_limited_until_they_are_forgotten() {
+        let mut recent = shed(30);
+        assert_eq!([recent.allowance(100, START), recent.allowance(20, START)], [70, 0]);
+        assert_eq!(recent.allowance(20, START.plus(REMEMBERED_MS)), 20);
+        assert_eq!(shed(REMEMBERED_MAX).allowance(usize::MAX, START), 0);
+    }
+}

@@ -1,0 +1,156 @@
+//! Signal handling, and [`Stop`], on which tasks wait for a signal or an internal reason to stop.
+//!
+//! ```text
+//! SIGTERM, SIGINT    graceful shutdown; a second signal exits immediately
+//! SIGHUP             reloads the configuration; without a file, or on a terminal, graceful shutdown; ignored under nohup
+//! SIGQUIT            logs a thread dump
+//! SIGUSR1, SIGUSR2   logs a warning, so that a signal meant for another program does not kill the server
+//! ```
+//!
+//! SIGTERM, SIGINT and SIGQUIT behave as in a JVM, which also ignores SIGPIPE. A JVM dies on SIGUSR1 and SIGUSR2.
+//!
+//! A dedicated thread blocks until a signal arrives, so an idle server does not poll. The first reason to stop wins, except
+//! that a failure of the log or of an executor replaces a signal.
+
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Poll, Waker};
+use std::{fs, io, thread};
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::signal_name;
+
+use crate::dump::ThreadDump;
+use crate::reload::Reloader;
+
+/// Why the server stops.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    /// A signal was received. Requests in flight are completed, and the exit code is 0.
+    Signal(&'static str),
+    /// The server cannot continue safely, for example after a disk failure. Nothing more is acknowledged.
+    Fatal(String),
+    /// A restore is replacing the data, and the server will restart.
+    Restored,
+    /// This member's data conflicts with that of the other members.
+    DataDirectory(String),
+}
+
+#[derive(Default)]
+struct State {
+    reason: Option<StopReason>,
+    waiting: Vec<Waker>,
+}
+
+/// A shared stop signal. Any thread may clone it, wait for it and set it.
+#[derive(Clone, Default)]
+pub struct Stop(Arc<Mutex<State>>);
+
+impl Stop {
+    /// Installs the signal handlers, and returns the `Stop` that they set. SIGQUIT goes to `dump`, and SIGHUP to
+    /// `reloader` if there is one.
+    ///
+    /// # Errors
+    /// The handlers cannot be installed, or their thread cannot be started.
+    pub fn on_signals(dump: ThreadDump, mut reloader: Option<Reloader>) -> io::Result<Stop> {
+        let stop = Stop::default();
+        let mut signals = Signals::new([SIGTERM, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2])?;
+        if !is_ignored(SIGHUP) {
+            signals.add_signal(SIGHUP)?;
+        }
+        let setter = stop.clone();
+        thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            for signal in signals.forever() {
+                let name = signal_name(signal).unwrap_or("a signal");
+                match signal {
+                    SIGQUIT => dump.log(name),
+                    SIGHUP if reloader.is_some() => reloader.iter_mut().for_each(Reloader::reload),
+                    SIGUSR1 | SIGUSR2 => tracing::warn!(
+                        "ignoring {name}: use SIGTERM to stop the server, or SIGQUIT to log a thread dump"
+                    ),
+                    // On a second signal, exit without waiting for requests in flight. No acknowledged write is lost.
+                    _ if !setter.set(StopReason::Signal(name)) => std::process::exit(128 + signal),
+                    _ => {}
+                }
+            }
+        })?;
+        Ok(stop)
+    }
+
+    /// Sets the reason and wakes all waiters. Returns `false`, and changes nothing, if a reason was already set.
+    pub fn set(&self, reason: StopReason) -> bool {
+        self.set_if(reason, Option::is_none)
+    }
+
+    /// Reports that the log or a whole executor has failed. This replaces a signal, because the orderly shutdown would wait
+    /// for them in vain.
+    pub fn abort(&self, cause: String) {
+        self.set_if(StopReason::Fatal(cause), |earlier| matches!(earlier, None | Some(StopReason::Signal(_))));
+    }
+
+    /// Returns the reason to stop, if one has been set.
+    pub fn reason(&self) -> Option<StopReason> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).reason.clone()
+    }
+
+    /// Waits until there is a reason to stop.
+    ///
+    /// # Cancel safety
+    /// If cancelled, nothing is lost.
+    pub async fn wait(&self) -> StopReason {
+        poll_fn(|cx| {
+            let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(reason) = &state.reason {
+                return Poll::Ready(reason.clone());
+            }
+            if !state.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
+                state.waiting.push(cx.waker().clone());
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn set_if(&self, reason: StopReason, replaces: fn(&Option<StopReason>) -> bool) -> bool {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !replaces(&state.reason) {
+            return false;
+        }
+        state.reason = Some(reason);
+        state.waiting.drain(..).for_each(Waker::wake);
+        true
+    }
+}
+
+/// Whether the process inherited `signal` as ignored, as under nohup.
+fn is_ignored(signal: i32) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_lite::future;
+
+    #[test]
+    fn the_first_reason_wins_and_wakes_a_waiter_on_another_thread() {
+        let stop = Stop::default();
+        let waiter = stop.clone();
+        let thread = thread::spawn(move || future::block_on(waiter.wait()));
+        assert!(stop.set(StopReason::Fatal("disk".to_owned())));
+        assert!(!stop.set(StopReason::Signal("SIGTERM")));
+        assert_eq!(thread.join().unwrap(), StopReason::Fatal("disk".to_owned()));
+    }
+
+    #[test]
+    fn only_the_first_abort_replaces_a_signal() {
+        let stop = Stop::default();
+        stop.set(StopReason::Signal("SIGTERM"));
+        assert!(!stop.set(StopReason::Fatal("port".to_owned())));
+        ["disk", "executor"].into_iter().for_each(|cause| stop.abort(cause.to_owned()));
+        assert_eq!(stop.reason(), Some(StopReason::Fatal("disk".to_owned())));
+    }
+}

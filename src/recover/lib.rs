@@ -1,0 +1,140 @@
+//! Recovery from a lost majority: makes one stopped survivor the origin of a new ensemble with the same members.
+//!
+//! 1. Lock and load the survivor's data (`log::recovery::survivor`).
+//! 2. Ask the other voters what they have (`poll`), and refuse if that shows a better way (`report`).
+//! 3. Let the operator confirm the loss. After a prompt, repeat step 2, because members may have started meanwhile.
+//! 4. Save a recovery seed and unused epochs (`zab::restored`). Empty members then elect the survivor.
+//!
+//! Invariant: nothing is changed before step 4, which is atomic. A second run before the survivor has led changes
+//! nothing.
+//!
+//! An unreachable member is assumed to be lost. One that may be running is lost only if the operator states that.
+
+mod poll;
+mod report;
+
+use config::{Config, Membership};
+use data_dir::host::Host;
+use data_dir::offline::survivor::Survivor;
+use ids::{Epoch, Sid, Zxid};
+use process::error::RunError;
+use security::audit::{self, AuditOutcome};
+use zab::origin::EnsembleId;
+use zab::outbox::Epochs;
+
+use report::Position;
+pub use report::Report;
+
+/// What a recovery would keep and lose.
+#[derive(Debug)]
+pub struct Plan {
+    /// The survivor's id.
+    pub survivor: Sid,
+    /// Its last transaction.
+    pub last: Zxid,
+    /// Its number of znodes.
+    pub nodes: usize,
+    /// What is known about each of the other members.
+    pub others: Vec<(Sid, Report)>,
+}
+
+/// Whether to go ahead with a [`Plan`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Decision {
+    /// Recover. The decision was immediate, so the plan is current.
+    Proceed,
+    /// Ask the other members again, and recover if there is still no objection.
+    Recheck,
+    /// Change nothing, and succeed.
+    DryRun,
+    /// Change nothing, and fail for this reason.
+    Declined(&'static str),
+}
+
+/// The result of a recovery.
+#[derive(Debug)]
+pub struct Recovered {
+    /// The id from which the new ensemble derives its own.
+    pub seed: EnsembleId,
+    /// The lowest epoch that the new ensemble can use.
+    pub first_epoch: Epoch,
+    /// Whether an earlier run had already recovered this member.
+    pub is_repeated: bool,
+}
+
+/// Recovers the member with this configuration, if `decide` agrees to the plan. Returns `None` after a dry run.
+///
+/// Members whose ids are in `assumed_lost` may be [`Report::Unresponsive`]. If they answer, the answer is still used.
+///
+/// # Errors
+/// The member is running or has no usable data, the other members offer a better way, or `decide` declines.
+pub async fn recover<H: Host>(
+    config: &Config,
+    assumed_lost: &[u64],
+    decide: impl FnOnce(&Plan) -> Decision,
+) -> Result<Option<Recovered>, RunError> {
+    let Some(membership) = &config.membership else {
+        return Err(refused("this configuration is that of a standalone server, which needs no majority: start it"));
+    };
+    let survivor = Survivor::<H>::open(config, membership).await?;
+    let (me, epochs) = (membership.my_id, survivor.epochs());
+    if let Some(recovered) = outcome(epochs, true) {
+        return Ok(Some(recovered));
+    }
+    if !survivor.electorate.may_lead(me) {
+        return Err(refused(
+            "this member cannot lead, because it has no vote: list it as a participant on every member, and run recover again",
+        ));
+    }
+    let others = check_others(membership, &survivor, assumed_lost).await?;
+    match decide(&Plan { survivor: me, last: survivor.last, nodes: survivor.nodes, others }) {
+        Decision::Proceed => {}
+        Decision::Recheck => drop(check_others(membership, &survivor, assumed_lost).await?),
+        Decision::DryRun => return Ok(None),
+        Decision::Declined(reason) => return Err(refused(reason)),
+    }
+    // The version of a later member list is a zxid, and must be above that of the committed one.
+    let used = Zxid::from_u64(survivor.electorate.committed().version()).epoch().max(survivor.last.epoch());
+    save(config, &survivor, epochs.recovered(used, random::bits() as u32)).await?;
+    Ok(outcome(survivor.epochs(), false))
+}
+
+/// Asks the other members, and returns what they have unless that is a reason not to recover.
+async fn check_others(
+    membership: &Membership,
+    survivor: &Survivor<impl Host>,
+    assumed_lost: &[u64],
+) -> Result<Vec<(Sid, Report)>, RunError> {
+    let (lists, epochs) = (&survivor.electorate, survivor.epochs());
+    let (holds, position) = (epochs.holds(survivor.last), Position::new(epochs.current, survivor.last));
+    let answers = poll::ask(membership, lists).await?;
+    let others: Vec<_> = answers.into_iter().map(|(sid, answer)| (sid, Report::new(answer, holds, position))).collect();
+    match report::objection(membership.my_id, lists, &others).or_else(|| report::doubt(&others, assumed_lost)) {
+        Some(objection) => Err(refused(&objection)),
+        None => Ok(others),
+    }
+}
+
+/// Saves the epochs. The audit log records the attempt first, so that a crash cannot hide a recovery.
+async fn save(config: &Config, survivor: &Survivor<impl Host>, epochs: Epochs) -> Result<(), RunError> {
+    let settings = config.local.audit.as_ref();
+    if let Some(file) = settings.and_then(|settings| settings.file.as_ref()) {
+        audit::open(file).map_err(|source| RunError::Audit { file: file.clone(), source })?;
+    }
+    let record =
+        |outcome| settings.iter().for_each(|settings| audit::record_server_event(settings, "recover", outcome));
+    record(AuditOutcome::Invoked);
+    let saved = survivor.save(epochs).await;
+    record(if saved.is_ok() { AuditOutcome::Success } else { AuditOutcome::Failure });
+    saved
+}
+
+/// Returns the result that these epochs record, if they are those of a recovered member that has not led yet.
+fn outcome(epochs: Epochs, is_repeated: bool) -> Option<Recovered> {
+    let seed = epochs.seed().filter(|seed| seed.is_recovered())?;
+    Some(Recovered { seed, first_epoch: Epoch::new(epochs.accepted.to_u32().saturating_add(1)), is_repeated })
+}
+
+fn refused(reason: &str) -> RunError {
+    RunError::Fatal(format!("nothing was changed: {reason}"))
+}

@@ -1,0 +1,147 @@
+//! The current TLS configuration of one kind of port, reloaded when its key store or trust store changes.
+//!
+//! A thread checks the stores every [`POLL_INTERVAL`]. After a change, new handshakes use the new contents. Established
+//! connections stay open, but their TLS session tickets become invalid. Stores that cannot be used are ignored.
+//!
+//! The thread compares file contents instead of times or names, because secrets mounted into containers are replaced
+//! through symbolic links.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fmt, thread};
+
+use config::TlsStores;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier as _;
+use rustls::{ClientConfig, ServerConfig};
+use tls::chain::Purpose;
+use tls::expiry;
+use tls::settings::{self, SettingsError, StoreContents};
+use tls::verify::{self, ClientVerifier};
+
+use crate::revocations::Revocations;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A shared handle to the current TLS configuration. Any thread may clone it.
+#[derive(Clone)]
+pub struct Certificates {
+    current: Arc<Mutex<LoadedTls>>,
+    revocations: Option<Revocations>,
+}
+
+struct LoadedTls {
+    contents: Arc<StoreContents>,
+    server: Arc<ServerConfig>,
+    /// For clients that support only the slow key exchange groups.
+    slow_server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
+    /// Verifies chains that were presented on another port.
+    verifier: Arc<ClientVerifier>,
+}
+
+impl LoadedTls {
+    fn new(stores: &TlsStores) -> Result<LoadedTls, SettingsError> {
+        let (contents, rules) = (&stores.contents, &stores.rules);
+        let [server, slow_server] =
+            [false, true].map(|is_slow| settings::server(contents, rules, is_slow).map(Arc::new));
+        // Host names are verified by the caller, which accepts more names than the one it dialled.
+        let client = Arc::new(settings::client(contents, rules, false)?);
+        let verifier = Arc::new(ClientVerifier::new(&contents.trusted, client.crypto_provider(), true));
+        Ok(LoadedTls { contents: Arc::clone(contents), server: server?, slow_server: slow_server?, client, verifier })
+    }
+}
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Certificates")
+    }
+}
+
+impl Certificates {
+    /// Starts with the stores as they were when the configuration was read, and watches them for changes. `of` names
+    /// the kind of port in logs and metrics.
+    ///
+    /// # Errors
+    /// As [`settings::server`]. None is expected, because the configuration has already been validated.
+    pub fn start(stores: TlsStores, of: &'static str) -> Result<Certificates, SettingsError> {
+        let now = Arc::new(Mutex::new(LoadedTls::new(&stores)?));
+        expiry::record(of, &stores.contents);
+        let certificates = Certificates { current: now, revocations: Revocations::start(stores.revocation) };
+        let watched = certificates.clone();
+        let watch = move || watched.watch(&stores, of);
+        // Without the thread, the stores loaded at startup stay in use.
+        if let Err(error) = thread::Builder::new().name("certificates".into()).spawn(watch) {
+            tracing::warn!("cannot start the thread that reloads changed TLS stores: {error}");
+        }
+        Ok(certificates)
+    }
+
+    fn current(&self) -> MutexGuard<'_, LoadedTls> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the server configuration for an incoming connection whose first bytes are `hello`.
+    pub fn server(&self, hello: &[u8]) -> Arc<ServerConfig> {
+        let is_slow = settings::is_slow(hello);
+        let now = self.current();
+        Arc::clone(if is_slow { &now.slow_server } else { &now.server })
+    }
+
+    /// Returns the client configuration for an outgoing connection.
+    pub fn client(&self) -> Arc<ClientConfig> {
+        Arc::clone(&self.current().client)
+    }
+
+    /// Checks a client's chain for revocation, after a handshake has accepted it. Passes if there is no chain.
+    ///
+    /// # Errors
+    /// A certificate is revoked, or its status cannot be determined.
+    pub async fn check(&self, chain: Option<Vec<CertificateDer<'static>>>) -> Result<(), String> {
+        self.check_for(chain, Purpose::Client).await
+    }
+
+    /// As [`Self::check`], for a peer in either role.
+    pub async fn check_for(&self, chain: Option<Vec<CertificateDer<'static>>>, purpose: Purpose) -> Result<(), String> {
+        let (Some(revocations), Some(chain)) = (&self.revocations, chain) else { return Ok(()) };
+        let contents = Arc::clone(&self.current().contents);
+        revocations.check_for(chain, purpose, contents).await
+    }
+
+    /// Verifies a client's chain as this port's handshake would: against the current trust store, and for revocation.
+    ///
+    /// The caller must have proof that the client holds the key, such as a completed handshake on another port.
+    ///
+    /// # Errors
+    /// Why the chain is refused.
+    pub async fn verify_client(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
+        let (own, intermediates) = chain.split_first().ok_or("the peer presented no certificate")?;
+        let verifier = Arc::clone(&self.current().verifier);
+        let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
+        verified.map_err(|error| verify::explain(&error, "ssl."))?;
+        self.check(Some(chain)).await
+    }
+
+    fn watch(&self, stores: &TlsStores, of: &'static str) {
+        let mut known = stores.files();
+        loop {
+            thread::sleep(POLL_INTERVAL);
+            let files = stores.files();
+            if files == known {
+                continue;
+            }
+            known = files;
+            let new = stores.reload().and_then(|new| LoadedTls::new(&new).map_err(|error| error.to_string()));
+            match new {
+                Ok(new) => {
+                    expiry::record(of, &new.contents);
+                    *self.current() = new;
+                    tracing::info!("reloaded the TLS stores for {of}: new connections use them");
+                }
+                Err(error) => {
+                    tracing::error!("cannot reload the TLS stores for {of}, keeping the previous ones: {error}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! A server's status: what its roles report, and the text of the four-letter commands.
+
+mod aliases;
+pub mod command;
+pub mod host;
+pub mod mntr;
+pub mod report;
+pub mod roles;
+pub mod samples;
+pub mod status_report;
+pub mod top;

@@ -1,0 +1,39 @@
+//! The result of a status query, for callers that format it themselves.
+
+use ids::{SessionId, Zxid};
+use metrics::Metrics;
+use tree::acl::AclList;
+
+use crate::report::ServerSummary;
+use crate::roles::{FrontendStatus, Mode, ReplicaStatus};
+
+/// A server's status. The fields up to `root_acl` are always set; the others only if the command needs them.
+#[derive(Debug)]
+pub struct StatusReport {
+    /// The server's mode.
+    pub mode: Mode,
+    /// The summary that `srvr` prints.
+    pub summary: ServerSummary,
+    /// Time since the server entered its current mode, ms.
+    pub uptime_ms: i64,
+    /// The number of global sessions.
+    pub sessions: usize,
+    /// The approximate size of all paths and data, in bytes.
+    pub data_bytes: u64,
+    /// The ensemble's membership, as stored in the configuration znode.
+    pub membership: Vec<u8>,
+    /// The ACL of the root node.
+    pub root_acl: AclList,
+    /// The gauge lines of `mntr`, that is, everything except `metrics`.
+    pub gauges: String,
+    /// The merged metrics of all roles.
+    pub metrics: Metrics,
+    /// The status of each frontend.
+    pub frontends: Vec<FrontendStatus>,
+    /// The status of the replica.
+    pub replica: ReplicaStatus,
+    /// `dump`: the ephemeral nodes of each session.
+    pub ephemerals: Vec<(SessionId, Vec<String>)>,
+    /// `hash`: digests of the tree, oldest first.
+    pub digests: Vec<(Zxid, u64)>,
+}
