@@ -11,6 +11,7 @@
 mod aliases;
 pub mod buffer;
 pub mod conn;
+pub mod dns;
 pub mod listener;
 pub mod tls;
 

@@ -6,6 +6,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::{Config, LocalSettings};
 use hyper::header::HOST;
@@ -20,7 +21,7 @@ use tree::scheme::Schemes;
 
 use crate::caller::{Caller, Header};
 use crate::tls::{Certificate, Peer};
-use crate::{ACCEPT_RETRY_PAUSE, AdminState, host_name, query_status};
+use crate::{AdminState, host_name, query_status};
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -164,7 +165,7 @@ pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
         // A member knows the current ACL only after it has joined a leader.
         match query_status(&admin, FourLetterCommand::Ruok).await {
             Some(report) if report.mode != Mode::Idle => break report.root_acl,
-            _ => sleep(10 * ACCEPT_RETRY_PAUSE).await,
+            _ => sleep(Duration::from_secs(1)).await,
         }
     };
     if grants_all(&schemes(&admin.config), &root_acl, &[]) {

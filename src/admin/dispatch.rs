@@ -5,8 +5,10 @@ use std::sync::{Mutex, PoisonError};
 use config::Config;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
+use output::prometheus;
 use status::command::FourLetterCommand;
 use status::roles::Mode;
+use status::samples;
 
 use crate::access::{Access, AccessRequest, Denied, authorize};
 use crate::balance::{self, BalanceRoute};
@@ -15,10 +17,7 @@ use crate::request_log::{self, Entry};
 use crate::restore::{self, PendingReply};
 use crate::route::{self, Route};
 use crate::tls::Peer;
-use crate::{
-    AdminResponse, AdminState, HTML, HttpPort, PROMETHEUS, commands, log, not_responding, page, prometheus,
-    query_status, snapshot,
-};
+use crate::{AdminResponse, AdminState, HTML, HttpPort, commands, log, not_responding, page, query_status, snapshot};
 
 /// The state that the requests of one HTTP connection share.
 pub(super) struct Connection {
@@ -66,7 +65,11 @@ impl Connection {
         let query = request.uri().query().unwrap_or_default();
         match route {
             Route::Metrics => match query_status(admin, FourLetterCommand::Mntr).await {
-                Some(report) => AdminResponse::new(StatusCode::OK, PROMETHEUS, prometheus::text(&report)),
+                Some(report) => AdminResponse::new(
+                    StatusCode::OK,
+                    prometheus::CONTENT_TYPE,
+                    samples::prometheus_text(&report.gauges, &report.metrics),
+                ),
                 None => not_responding(),
             },
             Route::Live => query_status(admin, FourLetterCommand::Ruok)

@@ -4,8 +4,7 @@
 //! authorizes it.
 //!
 //! Invariant: a request costs the executors one status query, like a four-letter command. All text is formatted on this
-//! thread. Each port has at most [`CONNECTIONS_MAX`] connections, and closes those that are idle for
-//! `admin.idleTimeout`.
+//! thread. Connections are closed when they are idle for `admin.idleTimeout`.
 
 mod access;
 pub mod balance;
@@ -16,7 +15,6 @@ mod host_name;
 mod log;
 mod page;
 mod peers;
-mod prometheus;
 mod request_log;
 mod responses;
 mod restore;
@@ -27,7 +25,6 @@ pub mod tls;
 use std::convert::Infallible;
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -38,10 +35,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, STRICT_TRANSPORT_SECURITY};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use process::channels::{BackupChannels, NodeQuery, NodeView};
 use process::reload::Reloads;
 use process::shared::Shared;
@@ -49,9 +43,7 @@ use process::signals::Stop;
 use runtime::request_channel::RequestChannel;
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tree::code::Code;
 
 use balance::Balancing;
@@ -63,16 +55,10 @@ pub use restore::RestoreGate;
 pub use route::routes;
 use tls::{AdminTls, Certificate, Peer, Stream};
 
-/// Maximum number of connections per port.
-const CONNECTIONS_MAX: usize = 64;
 /// Timeout for a status query to the server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum lifetime of a connection to the metrics port.
-const METRICS_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(600);
 /// Maximum lifetime of a connection to the admin port, which may download a large tree over a slow link.
 const ADMIN_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(6 * 3600);
-/// Pause before `accept` is retried, for example when file descriptors have run out.
-const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The thread's nice value. Commits take priority over HTTP requests.
 const NICENESS: i32 = 10;
 
@@ -80,7 +66,6 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const BYTES: &str = "application/octet-stream";
 const HTML: &str = "text/html;charset=utf-8";
-const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The state that admin request handlers share.
 pub struct AdminState {
@@ -248,27 +233,7 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
 }
 
 async fn accept(admin: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    loop {
-        let Ok(place) = Arc::clone(&room).acquire_owned().await else { return };
-        let Ok((stream, peer)) = listener.accept().await else {
-            sleep(ACCEPT_RETRY_PAUSE).await;
-            continue;
-        };
-        let admin = Arc::clone(&admin);
-        tokio::spawn(async move {
-            // A failed handshake is the client's problem, and not worth a log line.
-            if let Ok((stream, certificate)) = handshake(&admin, port, stream).await {
-                let peer = Peer { address: peer.ip(), is_tls: matches!(stream, Stream::Tls(_)), certificate };
-                match stream {
-                    Stream::Plain(stream) => serve(&admin, (port, peer), stream, idle).await,
-                    Stream::Tls(stream) => serve(&admin, (port, peer), stream, idle).await,
-                }
-            }
-            drop(place);
-        });
-    }
+    http_server::accept(listener, |stream, peer| serve(Arc::clone(&admin), port, stream, peer.ip())).await;
 }
 
 async fn handshake(
@@ -284,25 +249,16 @@ async fn handshake(
     Ok((stream, certificate))
 }
 
-async fn serve(
-    admin: &AdminState,
-    (port, peer): (HttpPort, Peer),
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    idle: Duration,
-) {
-    let requests = &Connection::new(port, peer);
-    let service = service_fn(|request| async move {
-        Ok::<_, Infallible>(requests.answer(admin, request).await.into_response(admin.secure.is_some()))
-    });
-    let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(idle);
-    let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
-    // Close connections that stop reading, to free their slot. Client errors are not logged.
-    let lifetime_max =
-        if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { METRICS_CONNECTION_LIFETIME_MAX };
-    if timeout(lifetime_max, connection.as_mut()).await.is_err() {
-        connection.as_mut().graceful_shutdown();
-        let _ = timeout(QUERY_TIMEOUT, connection).await;
+async fn serve(admin: Arc<AdminState>, port: HttpPort, stream: tokio::net::TcpStream, address: IpAddr) {
+    // A failed handshake is the client's problem, and not worth a log line.
+    let Ok((stream, certificate)) = handshake(&admin, port, stream).await else { return };
+    let requests = Connection::new(port, Peer { address, is_tls: matches!(stream, Stream::Tls(_)), certificate });
+    let answer = |request| async { requests.answer(&admin, request).await.into_response(admin.secure.is_some()) };
+    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
+    let lifetime = if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { http_server::METRICS_LIFETIME };
+    match stream {
+        Stream::Plain(stream) => http_server::serve(stream, idle, lifetime, answer).await,
+        Stream::Tls(stream) => http_server::serve(stream, idle, lifetime, answer).await,
     }
 }
 

@@ -8,6 +8,7 @@ pub mod dates;
 pub mod duration;
 pub mod log_throttle;
 pub mod logging;
+pub mod prometheus;
 pub mod stdout;
 pub mod terminal;
 

@@ -9,12 +9,12 @@ use client::connect_string::Address;
 use client::transport::server_name;
 use net::buffer::{self, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Handshakes};
+use net::dns::{KnownNames, Resolver};
 use proto::proxy_protocol::Header;
 
 use crate::config::Config;
 use crate::core::Target;
 use crate::options::ProxyProtocol;
-use crate::resolver::Resolver;
 
 /// How long a TCP connection may take before the next address, or the next member, is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const CHECK_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What one thread needs to connect to members.
 pub struct Dialer {
-    pub resolver: Rc<Resolver>,
+    pub resolver: Resolver,
     pub buffers: Rc<buffer::Pool>,
     /// Separate from the clients' handshakes, so that a flood of those cannot delay a health check or a move.
     handshakes: Handshakes,
@@ -31,7 +31,7 @@ pub struct Dialer {
 
 impl Dialer {
     pub fn new(buffers: Rc<buffer::Pool>) -> Dialer {
-        Dialer { resolver: Resolver::new(), buffers, handshakes: Handshakes::default() }
+        Dialer { resolver: Resolver::new(KnownNames::default()), buffers, handshakes: Handshakes::default() }
     }
 
     /// Connects to a member, for the client that `header` names or for a health check. Only the TCP connection has a
@@ -59,7 +59,7 @@ impl Dialer {
     }
 
     async fn connect(&self, Address { host, port }: &Address, last_timeout: Duration) -> io::Result<Connection> {
-        let addresses = self.resolver.resolve(host).await?;
+        let addresses = self.resolver.cached(host).await.map_err(io::Error::other)?;
         let mut failure = io::Error::other("the host name has no address");
         for (at, &address) in addresses.iter().enumerate() {
             let timeout = if at + 1 == addresses.len() { last_timeout } else { CONNECT_TIMEOUT };

@@ -185,7 +185,7 @@ async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
     }
     let (names, mut hosts) = (worker.membership.borrow().hosts(&options.server), Hosts::new());
     for name in names {
-        if let Ok(addresses) = worker.dialer.resolver.resolve(&name).await {
+        if let Ok(addresses) = worker.dialer.resolver.cached(&name).await {
             hosts.insert(name, addresses);
         }
     }

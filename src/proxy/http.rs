@@ -1,9 +1,7 @@
 //! The metrics port: `/metrics`, `/live` and `/ready`, on a thread of its own.
 //!
-//! Invariant: a request costs each serving thread one report. The port has at most [`CONNECTIONS_MAX`] connections, each
-//! with a limited lifetime.
+//! Invariant: a request costs each serving thread one report.
 
-use std::convert::Infallible;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,25 +13,17 @@ use futures_channel::oneshot;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use hyper::{Method, Request, Response, StatusCode};
+use tokio::time::timeout;
 
 use crate::admission::Admission;
 use crate::event_loop::Message;
 use crate::metrics::{self, Report, Totals};
 
-pub const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may wait before it has sent a complete request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(600);
 /// How long the serving threads may take for their reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before `accept` is retried, for example when file descriptors have run out.
-const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the metrics port reports on.
 pub struct Monitored {
@@ -50,38 +40,21 @@ pub fn start(listener: TcpListener, monitored: Arc<Monitored>) -> io::Result<()>
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-    thread::Builder::new()
-        .name("http".to_owned())
-        .spawn(move || runtime.block_on(accept(listener, monitored)))
-        .map(drop)
+    let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
+    thread::Builder::new().name("http".to_owned()).spawn(move || runtime.block_on(accept)).map(drop)
 }
 
-async fn accept(listener: tokio::net::TcpListener, monitored: Arc<Monitored>) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(place) = Arc::clone(&room).acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
-            sleep(ACCEPT_RETRY_PAUSE).await;
-            continue;
-        };
-        let monitored = Arc::clone(&monitored);
-        tokio::spawn(async move {
-            let monitored = &*monitored;
-            let service = service_fn(|request| async move {
-                Ok::<_, Infallible>(response(monitored.answer(request.method(), request.uri().path()).await))
-            });
-            let mut server = http1::Builder::new();
-            server.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-            // A client's errors are not logged.
-            let _ = timeout(CONNECTION_LIFETIME_MAX, server.serve_connection(TokioIo::new(stream), service)).await;
-            drop(place);
-        });
-    }
+async fn serve(stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
+    let monitored = &*monitored;
+    let answer =
+        |request: Request<_>| async move { response(monitored.answer(request.method(), request.uri().path()).await) };
+    http_server::serve(stream, IDLE_TIMEOUT, http_server::METRICS_LIFETIME, answer).await;
 }
 
 fn response((status, text): (StatusCode, String)) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8"));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(output::prometheus::CONTENT_TYPE));
     response
 }
 

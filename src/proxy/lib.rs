@@ -26,7 +26,6 @@ mod metrics;
 pub mod options;
 mod port_check;
 mod relay;
-mod resolver;
 pub mod service;
 mod sockets;
 mod worker;

@@ -1,7 +1,8 @@
 //! The proxy's metrics, in Prometheus's text format. Each thread reports its own numbers, and they are added up here.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+
+use output::prometheus;
 
 use crate::core::{CloseReason, MemberReport, MoveCause, Stats, Status};
 
@@ -124,7 +125,7 @@ fn members(threads: &[Report], out: &mut Text) {
     let statuses = members.iter().flat_map(|(name, views)| {
         let worst = STATUSES.into_iter().find(|(status, _)| views.iter().any(|view| view.status == *status));
         STATUSES.map(|status| {
-            (format!("{},{}", label("member", name), label("status", status.1)), u64::from(worst == Some(status)))
+            (prometheus::labels(&[("member", *name), ("status", status.1)], ""), u64::from(worst == Some(status)))
         })
     });
     out.family("member_status", "1 for the result of the member's health checks", statuses);
@@ -140,16 +141,10 @@ impl Text {
 
     fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let name = format!("ringkeeper_proxy_{name}");
-        // Writing into a String cannot fail.
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        for (labels, value) in samples {
-            let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-            let _ = writeln!(self.0, "{name}{labels} {value}");
-        }
+        prometheus::write(&mut self.0, &format!("ringkeeper_proxy_{name}"), help, kind, samples.into_iter());
     }
 }
 
 fn label(name: &str, value: &str) -> String {
-    format!("{name}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
+    prometheus::labels(&[(name, value)], "")
 }

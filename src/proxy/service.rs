@@ -21,7 +21,7 @@ use crate::worker::Worker;
 
 /// File descriptors that are not available to clients: for the process and the metrics port, and for each thread's event
 /// loop, health connections and DNS lookups.
-const DESCRIPTORS_RESERVED: usize = 16 + http::CONNECTIONS_MAX;
+const DESCRIPTORS_RESERVED: usize = 16 + http_server::CONNECTIONS_MAX;
 const DESCRIPTORS_PER_THREAD: usize = 32;
 
 /// A running proxy.

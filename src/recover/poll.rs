@@ -25,7 +25,7 @@ use runtime::clock::monotonic;
 use server::link::configure::link_settings;
 use server::link::links::Links;
 use server::link::messages::{FromLink, LinkEnds, MemberPort, SocketId, ToLink};
-use server::link::{LinkSettings, is_unreachable};
+use server::link::{LinkError, LinkSettings};
 use server::mailbox::near;
 use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
 use zab::electorate::Electorate;
@@ -101,9 +101,9 @@ struct Voter {
 
 impl Voter {
     /// Records a failed connection attempt. The voter is unreachable once each of its `addresses` is.
-    fn on_dial_failed(&mut self, reason: Box<str>, addresses: usize) {
-        if !is_unreachable(&reason) {
-            return self.note_may_be_running(Some(reason));
+    fn on_dial_failed(&mut self, reason: LinkError, addresses: usize) {
+        if !reason.is_unreachable() {
+            return self.note_may_be_running(Some(reason.to_string().into()));
         }
         self.misses += 1;
         if self.misses >= addresses {
@@ -208,7 +208,7 @@ impl<'l> VoterPoll<'l> {
         }
     }
 
-    fn on_closed(&mut self, socket: SocketId, reason: Box<str>) {
+    fn on_closed(&mut self, socket: SocketId, reason: LinkError) {
         let Some(connection) = self.connections.remove(&socket) else { return };
         if let Some(sid) = connection.dialled {
             if let Some(voter) = self.voters.get_mut(&sid) {
@@ -219,7 +219,7 @@ impl<'l> VoterPoll<'l> {
             return self.drive(|conns, out| conns.on_dial_failed(sid, monotonic(), out));
         }
         if let Some(voter) = self.conns.sid_of(conn_of(socket)).and_then(|sid| self.voters.get_mut(&sid)) {
-            voter.closed = Some(reason);
+            voter.closed = Some(reason.to_string().into());
         }
         self.drive(|conns, out| conns.on_closed(conn_of(socket), monotonic(), out));
     }

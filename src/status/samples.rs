@@ -14,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use metrics::families::{Value, families};
 use metrics::window::Window;
 use metrics::{LatencyHistogram, Metrics, SummaryStats};
+use output::prometheus::{self, labels};
 use tls::expiry::{self, Certificate};
 
 use crate::host::process;
@@ -148,15 +149,14 @@ fn split(name: &str) -> (String, Option<String>) {
     found.unwrap_or_else(|| (name.to_owned(), None))
 }
 
-/// Formats the labels for Prometheus. `end` follows the last label, because the provider's HTTP output has a trailing
-/// comma there: `{key="a",}`.
-pub fn labels(sample: &Sample, end: &str) -> String {
-    if sample.labels.is_empty() {
-        return String::new();
+/// Formats all metrics for Prometheus.
+pub fn prometheus_text(gauges: &str, metrics: &Metrics) -> String {
+    let mut out = String::new();
+    let line = |sample: &Sample| (format!("{}{}", sample.suffix, labels(&sample.labels, ",")), Decimal(sample.value));
+    for Group { name, kind, samples } in groups(gauges, metrics) {
+        prometheus::write(&mut out, &name, &name, kind, samples.iter().map(line));
     }
-    let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    let all: Vec<String> = sample.labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
-    format!("{{{}{end}}}", all.join(","))
+    out
 }
 
 /// Writes the `mntr` lines for the Prometheus provider, which replace the usual metric lines. The stage latencies are
@@ -165,7 +165,8 @@ pub fn write_mntr(gauges: &str, metrics: &Metrics, out: &mut String) {
     for Group { name, kind, samples } in groups(gauges, metrics) {
         for sample in samples.iter().filter(|_| kind != "histogram" && name != CERTIFICATE_EXPIRY) {
             // Writing into a String cannot fail.
-            let _ = writeln!(out, "zk_{name}{}{}\t{}", sample.suffix, labels(sample, ""), Decimal(sample.value));
+            let _ =
+                writeln!(out, "zk_{name}{}{}\t{}", sample.suffix, labels(&sample.labels, ""), Decimal(sample.value));
         }
     }
 }
@@ -179,7 +180,7 @@ mod tests {
     fn a_namespace_is_a_label() {
         let found = split("a\"_b_quota_bytes_usage_per_namespace");
         assert_eq!(found, ("quota_bytes_usage_per_namespace".to_owned(), Some("a\"_b".to_owned())));
-        assert_eq!(labels(&one(found.1, 1.0), ","), "{key=\"a\\\"_b\",}");
+        assert_eq!(labels(&one(found.1, 1.0).labels, ","), "{key=\"a\\\"_b\",}");
         assert_eq!(split("znode_count"), ("znode_count".to_owned(), None));
     }
 

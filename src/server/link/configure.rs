@@ -1,10 +1,11 @@
 //! Derives the settings of the link role from a member's configuration.
 
 use config::Membership;
+use net::dns::KnownNames;
 use process::error::RunError;
 use security::certificates::Certificates;
 
-use super::{ACCEPTED_MAX, Endpoint, KnownNames, LinkSettings, LinkTls};
+use super::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls};
 
 /// Builds the settings of the link role.
 ///

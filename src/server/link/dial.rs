@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures_lite::future;
 use net::buffer::Pool;
 use net::conn::{Connection, ConnectionOptions};
+use net::dns::{LookupError, Resolver};
 use runtime::sleep;
 
-use super::names::Resolver;
-use super::reason;
+use super::LinkError;
 
 /// The timeout for the TLS handshake and for authentication.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,23 +36,23 @@ pub(super) async fn dial(
     names: &Resolver,
     options: ConnectionOptions,
     pool: &Rc<Pool>,
-) -> Result<Connection, Box<str>> {
+) -> Result<Connection, LinkError> {
     let deadline = runtime::now() + call.timeout;
     let too_late = async {
         sleep(call.timeout).await;
-        Err("cannot resolve the host name: timed out".into())
+        Err(LookupError::Unavailable("timed out".into()))
     };
     let addresses = future::or(names.resolve(&call.host, call.port), too_late).await?;
-    let mut last = reason::TIMED_OUT.into();
+    let mut last = LinkError::TIMED_OUT;
     for (tried, address) in addresses.iter().enumerate() {
         let left = deadline.saturating_duration_since(runtime::now());
         let share = left / u32::try_from(addresses.len() - tried).unwrap_or(u32::MAX);
         if share.is_zero() {
-            return Err(reason::TIMED_OUT.into());
+            return Err(LinkError::TIMED_OUT);
         }
         match Connection::connect(canonical(*address), share, options, pool).await {
             Ok(connection) => return Ok(connection),
-            Err(error) => last = reason::of(&error),
+            Err(error) => last = error.into(),
         }
     }
     Err(last)
@@ -65,10 +65,12 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 }
 
 /// Runs `work` with a timeout of [`HANDSHAKE_TIMEOUT`].
-pub(super) async fn with_handshake_timeout<T>(work: impl Future<Output = Result<T, Box<str>>>) -> Result<T, Box<str>> {
+pub(super) async fn with_handshake_timeout<T>(
+    work: impl Future<Output = Result<T, LinkError>>,
+) -> Result<T, LinkError> {
     future::or(work, async {
         sleep(HANDSHAKE_TIMEOUT).await;
-        Err(reason::HANDSHAKE_TIMED_OUT.into())
+        Err(LinkError::HandshakeTimedOut)
     })
     .await
 }

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use net::buffer::{Blocks, Pool, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
+use net::dns::Resolver;
 use net::listener::Accepted;
 use output::log_throttle::LogThrottle;
 use process::signals::Stop;
@@ -32,14 +33,15 @@ use runtime::blocking::ThreadPool;
 use runtime::notify::Notify;
 use runtime::sleep;
 
-use super::LinkSettings;
 use super::dial::{DialTarget, dial, with_handshake_timeout};
 use super::messages::{FromLink, Heartbeat, LinkEnds, MemberPort, SocketId, ToLink};
-use super::names::{BLOCKING_CALLS_MAX, Resolver};
 use super::ports::Port;
 use super::socket::{READ_GRACE, ReadOutcome, Socket};
+use super::{LinkError, LinkSettings};
 use crate::mailbox::{Inlet, Outlet};
 
+/// Concurrent calls to Kerberos. A call can hang long after its caller has timed out.
+const KERBEROS_CALLS_MAX: usize = 32;
 /// How long queued bytes may take to be sent after the replica closes a connection.
 pub const FINISH_MAX: Duration = Duration::from_secs(1);
 
@@ -150,8 +152,8 @@ impl Links {
             has_logged_limit: Cell::new(false),
             handshakes: Handshakes::default(),
             hosts: RefCell::default(),
-            ticket_requests: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
-            ticket_checks: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
+            ticket_requests: ThreadPool::parallel("tickets", KERBEROS_CALLS_MAX),
+            ticket_checks: ThreadPool::parallel("tickets", KERBEROS_CALLS_MAX),
             failed_logins: RefCell::new(LogThrottle::of_members()),
             alive: Cell::new(0),
             listening: RefCell::default(),
@@ -339,7 +341,7 @@ impl Links {
     }
 
     /// Connects, and performs the TLS handshake if TLS is enabled.
-    async fn connect(&self, call: &DialTarget) -> Result<Connection, Box<str>> {
+    async fn connect(&self, call: &DialTarget) -> Result<Connection, LinkError> {
         let connection = dial(call, &self.names, self.options(), &self.pool).await?;
         with_handshake_timeout(self.secure_dialled(&connection, &call.host)).await?;
         Ok(connection)
@@ -394,7 +396,7 @@ impl Links {
         dialling.waiting.borrow_mut().remove(0)
     }
 
-    pub(super) fn failed(&self, id: SocketId, reason: Box<str>) {
+    pub(super) fn failed(&self, id: SocketId, reason: LinkError) {
         if self.sockets.borrow_mut().remove(&id).is_some() {
             self.to_replica.post(FromLink::Closed { socket: id, reason });
             self.to_replica.dispatch();
@@ -508,7 +510,7 @@ impl Links {
                 socket.is_flushing.set(true);
                 runtime::spawn(Rc::clone(self).flush_rest(Rc::clone(socket))).detach();
             }
-            Some(Err(error)) => self.broken(socket, &error),
+            Some(Err(error)) => self.broken(socket, error),
             Some(Ok(Flushed::Underway)) | None => {}
         }
     }
@@ -519,7 +521,7 @@ impl Links {
         socket.is_flushing.set(false);
         match flushed {
             Ok(()) => self.drained(&socket),
-            Err(error) => self.broken(&socket, &error),
+            Err(error) => self.broken(&socket, error),
         }
         self.to_replica.dispatch();
     }
@@ -532,7 +534,7 @@ impl Links {
 
     /// Handles a send error. The socket stays open for a short time, so that the reader can get what the peer already
     /// sent.
-    fn broken(&self, socket: &Rc<Socket>, error: &std::io::Error) {
+    fn broken(&self, socket: &Rc<Socket>, error: std::io::Error) {
         socket.note_broken(error);
         let socket = Rc::clone(socket);
         runtime::spawn(async move {

@@ -139,7 +139,7 @@ async fn accept(
 async fn address(links: &Links, at: &Endpoint) -> io::Result<ListenAddress> {
     let Some(host) = &at.host else { return Ok(ListenAddress::Any { port: at.port }) };
     let addresses = links.names.resolve(host, at.port).await;
-    Ok(ListenAddress::At(addresses.map_err(|reason| io::Error::other(String::from(reason)))?[0]))
+    Ok(ListenAddress::At(addresses.map_err(io::Error::other)?[0]))
 }
 
 /// Keeps an address in `Links::listening` until dropped.

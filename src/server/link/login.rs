@@ -24,10 +24,10 @@ use sasl::digest_md5::{self, Exchange, MEMBERS};
 use sasl::gssapi::GssContext;
 use sasl::packet::{self, Split, Status};
 
+use super::LinkError;
 use super::dial::with_handshake_timeout;
 use super::links::{Dialling, Links};
 use super::messages::{FromLink, MemberPort, SocketId};
-use super::reason;
 
 /// If authentication is optional, a peer that is silent for this long is assumed not to authenticate.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -56,14 +56,14 @@ pub(super) enum SaslInput {
 
 impl SaslConnection<'_> {
     /// Waits for more bytes. Returns `false` at the end of the connection.
-    async fn receive(&mut self) -> Result<bool, Box<str>> {
+    async fn receive(&mut self) -> Result<bool, LinkError> {
         let bytes = self.connection.receive_bytes(&self.links.blocks, PIECE_LEN_MAX).await;
-        let bytes = bytes.map_err(|error| reason::of(&error))?;
+        let bytes = bytes?;
         self.received.extend_from_slice(&bytes);
         Ok(!bytes.is_empty())
     }
 
-    pub(super) async fn next(&mut self) -> Result<SaslInput, Box<str>> {
+    pub(super) async fn next(&mut self) -> Result<SaslInput, LinkError> {
         loop {
             let (status, token, len) = match packet::split(&self.received) {
                 Split::Whole { status, token, len } => (status, token.to_vec(), len),
@@ -78,13 +78,13 @@ impl SaslConnection<'_> {
         }
     }
 
-    pub(super) async fn send(&self, status: Status, token: &[u8]) -> Result<(), Box<str>> {
+    pub(super) async fn send(&self, status: Status, token: &[u8]) -> Result<(), LinkError> {
         self.connection.outbox().raw(&packet::encode(status, token));
-        self.connection.flush().await.map_err(|error| reason::of(&error))
+        self.connection.flush().await.map_err(LinkError::from)
     }
 
     /// Authenticates to the peer with DIGEST-MD5.
-    async fn log_in_with_password(&mut self, user: &str, password: &Secret) -> Result<(), Box<str>> {
+    async fn log_in_with_password(&mut self, user: &str, password: &Secret) -> Result<(), LinkError> {
         self.send(Status::InProgress, b"").await?;
         let refused = || format!("the peer rejected our login as {user}: check QuorumLearner in the login file").into();
         let SaslInput::Packet(Status::InProgress, challenge) = self.next().await? else { return Err(refused()) };
@@ -100,7 +100,7 @@ impl SaslConnection<'_> {
     }
 
     /// Authenticates the peer of an incoming connection.
-    async fn authenticate_peer(&mut self, login: &MemberLogin) -> Result<(), Box<str>> {
+    async fn authenticate_peer(&mut self, login: &MemberLogin) -> Result<(), LinkError> {
         let silence = async {
             // A peer that does not authenticate may be waiting for us to send first.
             match login.is_required {
@@ -131,7 +131,7 @@ impl SaslConnection<'_> {
 
     /// Runs the DIGEST-MD5 challenge for a peer whose first token was `first`. Returns the token that proves that we
     /// know the password too.
-    async fn verify_password(&mut self, users: &BTreeMap<Box<str>, Secret>, first: &[u8]) -> Result<String, Box<str>> {
+    async fn verify_password(&mut self, users: &BTreeMap<Box<str>, Secret>, first: &[u8]) -> Result<String, LinkError> {
         if !first.is_empty() {
             return Err(
                 "the peer sent a Kerberos ticket, but QuorumServer in our login file is configured for passwords"
@@ -149,7 +149,7 @@ impl SaslConnection<'_> {
     }
 
     /// Waits for the initial message of an election connection, and removes it from the received bytes.
-    async fn initial_message(&mut self) -> Result<BytesMut, Box<str>> {
+    async fn initial_message(&mut self) -> Result<BytesMut, LinkError> {
         loop {
             match split_initial(&self.received) {
                 Ok(Initial::Whole { len, .. }) => return Ok(self.received.split_to(len)),
@@ -157,7 +157,7 @@ impl SaslConnection<'_> {
                 Err(error) => return Err(error.to_string().into()),
             }
             if !self.receive().await? {
-                return Err(reason::CLOSED_BY_PEER.into());
+                return Err(LinkError::Closed);
             }
         }
     }
@@ -165,7 +165,7 @@ impl SaslConnection<'_> {
 
 impl Links {
     /// Returns our credentials for the member at `host`, or `None` if this member does not authenticate.
-    pub(super) async fn credentials(&self, host: &str) -> Result<Option<MemberCredentials<'_>>, Box<str>> {
+    pub(super) async fn credentials(&self, host: &str) -> Result<Option<MemberCredentials<'_>>, LinkError> {
         match self.settings.login.as_ref().and_then(|login| login.own.as_ref()) {
             Some(MemberLoginMethod::Password(user, password)) => Ok(Some(MemberCredentials::Password(user, password))),
             Some(MemberLoginMethod::Ticket(ticket)) => {
@@ -204,7 +204,7 @@ impl Links {
             Err(reason) => {
                 // The replica already saw `Opened` for this connection, so it will not log the failure.
                 let peer = connection.peer_addr();
-                if is_election && self.should_log(peer, &reason) {
+                if is_election && self.should_log(peer, &reason.to_string()) {
                     tracing::warn!("cannot log in to the election port of {peer}: {reason}; trying again");
                 }
                 self.failed(id, reason);
@@ -244,7 +244,7 @@ impl Links {
                 let socket = self.start(id, connection, true);
                 self.forward_received(&socket, received);
             }
-            Err(reason) if self.should_log(from, &reason) => {
+            Err(reason) if self.should_log(from, &reason.to_string()) => {
                 tracing::warn!(%from, "rejected a connection on a member port: {reason}")
             }
             Err(_) => {}

@@ -21,6 +21,7 @@ use ids::{Epoch, Millis, Sid};
 use runtime::notify::Notify;
 use zab::config::MemberAddress;
 
+use super::LinkError;
 use super::stalls::HeartbeatTiming;
 use crate::mailbox::{Inlet, Outlet, Weigh};
 
@@ -170,7 +171,7 @@ pub enum FromLink {
         /// The connection.
         socket: SocketId,
         /// The reason, for logs.
-        reason: Box<str>,
+        reason: LinkError,
     },
 }
 

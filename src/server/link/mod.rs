@@ -21,14 +21,13 @@
 
 pub mod configure;
 mod dial;
+mod error;
 pub mod heartbeat;
 pub mod links;
 mod listen;
 mod login;
 pub mod messages;
-mod names;
 mod ports;
-mod reason;
 mod socket;
 pub mod stalls;
 mod tickets;
@@ -36,11 +35,10 @@ mod tls;
 
 use std::fmt;
 
-pub use names::KnownNames;
-pub use reason::is_unreachable;
-pub use tls::LinkTls;
-
 use config::MemberLogin;
+pub use error::LinkError;
+use net::dns::KnownNames;
+pub use tls::LinkTls;
 
 /// The maximum number of incoming connections per port. This allows about ten per member in the largest ensembles, and
 /// leaves enough file descriptors for clients.

@@ -20,8 +20,8 @@ use net::buffer::Blocks;
 use net::conn::{Connection, Flushed};
 use runtime::notify::Notify;
 
+use super::LinkError;
 use super::messages::{SocketId, UNREAD_MAX_BYTES};
-use super::reason;
 
 /// How long reading continues after a send has failed.
 pub(super) const READ_GRACE: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ pub(super) struct Socket {
     /// Whether a task is sending the bytes left over from an earlier flush.
     pub(super) is_flushing: Cell<bool>,
     /// The reason of the first failed send.
-    broken: RefCell<Option<Box<str>>>,
+    broken: RefCell<Option<LinkError>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,7 +63,7 @@ pub(super) enum ReadOutcome {
     /// The replica closed the socket. `finish` is set if queued bytes are to be sent first.
     Closed { finish: bool },
     /// The connection was lost for the given reason.
-    Gone(Box<str>),
+    Gone(LinkError),
 }
 
 impl Socket {
@@ -116,18 +116,18 @@ impl Socket {
                 continue;
             }
             match received {
-                Ok(bytes) if bytes.is_empty() => return self.gone(reason::CLOSED_BY_PEER.into()),
+                Ok(bytes) if bytes.is_empty() => return self.gone(LinkError::Closed),
                 Ok(bytes) => {
                     self.unread.set(self.unread.get() + bytes.len());
                     return ReadOutcome::Bytes(bytes);
                 }
-                Err(error) => return self.gone(reason::of(&error)),
+                Err(error) => return self.gone(error.into()),
             }
         }
     }
 
     /// Marks the connection as lost. An earlier send error takes precedence over `reason`.
-    fn gone(&self, reason: Box<str>) -> ReadOutcome {
+    fn gone(&self, reason: LinkError) -> ReadOutcome {
         self.phase.set(Phase::Gone);
         ReadOutcome::Gone(self.broken.borrow_mut().take().unwrap_or(reason))
     }
@@ -170,8 +170,8 @@ impl Socket {
     }
 
     /// Records a failed send.
-    pub(super) fn note_broken(&self, error: &io::Error) {
-        self.broken.borrow_mut().get_or_insert_with(|| reason::of(error));
+    pub(super) fn note_broken(&self, error: io::Error) {
+        self.broken.borrow_mut().get_or_insert_with(|| error.into());
         self.wake_reader.notify();
     }
 

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use config::{MemberLogin, MemberVerifier};
 use futures_lite::future;
+use net::dns::KnownNames;
 use process::signals::{Stop, StopReason};
 use runtime::notify::Notify;
 use runtime::{Executor, sleep};
@@ -21,7 +22,6 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::links::{FINISH_MAX, Links};
 use super::messages::{FromLink, LinkEnds, MemberPort, SocketId, ToLink, UNREAD_MAX_BYTES};
-use super::names::KnownNames;
 use super::{Endpoint, LinkSettings};
 use crate::mailbox::{Inlet, MailboxEnds, near};
 
@@ -134,7 +134,7 @@ impl Member {
 
     async fn expect_closed(&mut self, of: SocketId) -> String {
         match self.recv_skipping_drained().await {
-            FromLink::Closed { socket, reason } if socket == of => reason.into(),
+            FromLink::Closed { socket, reason } if socket == of => reason.to_string(),
             other => panic!("{other:?} instead of the end of {of:?}"),
         }
     }

@@ -16,10 +16,10 @@ use runtime::{clock, sleep};
 use sasl::gssapi::{Exchange, GssContext, GssStep, canonical};
 use sasl::packet::Status;
 
+use super::LinkError;
 use super::dial::with_handshake_timeout;
 use super::links::Links;
 use super::login::{SaslConnection, SaslInput};
-use super::reason::HANDSHAKE_TIMED_OUT;
 
 /// The interval between checks of our tickets. A check takes less than a millisecond unless a ticket has to be renewed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ impl Links {
             let hosts: BTreeSet<Box<str>> = self.hosts.borrow().iter().cloned().collect();
             for host in hosts {
                 if let Err(reason) = self.ticket(ticket, &host).await
-                    && self.failed_logins.borrow_mut().on_failed(&host, &reason, clock::monotonic())
+                    && self.failed_logins.borrow_mut().on_failed(&host, &reason.to_string(), clock::monotonic())
                 {
                     tracing::warn!("{host} may be unreachable if the leader fails: {reason}");
                 }
@@ -46,15 +46,15 @@ impl Links {
     ///
     /// # Errors
     /// No ticket could be obtained in time.
-    pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<GssContext, Box<str>> {
+    pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<GssContext, LinkError> {
         let (ticket, host) = (ticket.clone(), host.to_owned());
         let begun = self.ticket_requests.run(move || {
             let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
             begun.map_err(|error| error.to_string())
         });
         let requested = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
-        with_handshake_timeout(requested).await.map_err(|reason| match &*reason {
-            HANDSHAKE_TIMED_OUT => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
+        with_handshake_timeout(requested).await.map_err(|reason| match reason {
+            LinkError::HandshakeTimedOut => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
             _ => reason,
         })
     }
@@ -62,7 +62,7 @@ impl Links {
 
 impl SaslConnection<'_> {
     /// Authenticates to the peer with a ticket.
-    pub(super) async fn log_in_with_ticket(&mut self, introduction: GssContext) -> Result<(), Box<str>> {
+    pub(super) async fn log_in_with_ticket(&mut self, introduction: GssContext) -> Result<(), LinkError> {
         let refused =
             || "the peer rejected our Kerberos ticket: check its log, and that its member list names our host".into();
         self.send(Status::InProgress, &introduction.ticket).await?;
@@ -76,7 +76,7 @@ impl SaslConnection<'_> {
     }
 
     /// Verifies the Kerberos ticket of a peer whose first token was `token`.
-    pub(super) async fn verify_ticket(&mut self, reader: &TicketVerifier, mut token: Vec<u8>) -> Result<(), Box<str>> {
+    pub(super) async fn verify_ticket(&mut self, reader: &TicketVerifier, mut token: Vec<u8>) -> Result<(), LinkError> {
         if token.is_empty() {
             return Err(
                 "the peer uses a password, but QuorumServer in our login file is configured for Kerberos".into()

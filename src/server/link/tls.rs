@@ -13,8 +13,8 @@ use security::certificates::Certificates;
 use tls::chain::Purpose;
 use tls::{name, verify};
 
+use super::LinkError;
 use super::links::Links;
-use super::reason;
 
 /// The TLS configuration for connections between members.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub struct LinkTls {
 
 impl Links {
     /// Performs the TLS handshake on an outgoing connection to `host`, if TLS is enabled.
-    pub(super) async fn secure_dialled(&self, connection: &Connection, host: &str) -> Result<(), Box<str>> {
+    pub(super) async fn secure_dialled(&self, connection: &Connection, host: &str) -> Result<(), LinkError> {
         let Some(tls) = self.settings.tls.as_ref().filter(|tls| tls.rules.dials) else { return Ok(()) };
         let address = connection.peer_addr().ip();
         let name = ServerName::try_from(host.to_owned()).unwrap_or(ServerName::IpAddress(address.into()));
@@ -43,11 +43,11 @@ impl Links {
 
     /// Performs the TLS handshake on an incoming connection. If the peer uses plaintext and that is allowed, returns
     /// the bytes already read.
-    pub(super) async fn secure_accepted(&self, connection: &Connection) -> Result<Bytes, Box<str>> {
+    pub(super) async fn secure_accepted(&self, connection: &Connection) -> Result<Bytes, LinkError> {
         let Some(tls) = &self.settings.tls else { return Ok(Bytes::new()) };
         let mut first = ReceiveBuffer::new(&self.pool);
-        if connection.receive(&mut first).await.map_err(|error| reason::of(&error))? == 0 {
-            return Err(reason::CLOSED_BY_PEER.into());
+        if connection.receive(&mut first).await? == 0 {
+            return Err(LinkError::Closed);
         }
         if first.bytes().first() != Some(&FIRST_BYTE) {
             return match tls.rules.takes_plain {
@@ -76,7 +76,7 @@ impl Links {
         connection: &Connection,
         hosts: &[Box<str>],
         reverse_dns: ReverseDns,
-    ) -> Result<(), Box<str>> {
+    ) -> Result<(), LinkError> {
         let Some(own) = connection.peer_certificates().and_then(|chain| chain.into_iter().next()) else {
             return Ok(());
         };
@@ -106,11 +106,11 @@ impl Links {
         connection: &Connection,
         session: Session,
         first: ReceiveBuffer,
-    ) -> Result<(), Box<str>> {
+    ) -> Result<(), LinkError> {
         self.handshakes.secure(connection, session, first).await.map_err(|error| {
             match error.get_ref().and_then(|error| error.downcast_ref()) {
                 Some(error) => format!("TLS: {}", verify::explain(error, "ssl.quorum.")).into(),
-                None => reason::of(&error),
+                None => error.into(),
             }
         })
     }

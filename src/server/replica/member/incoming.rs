@@ -93,9 +93,9 @@ impl Replica {
                 }
             }
             FromLink::Closed { socket, reason } if self.member_mut().election_connections.contains_key(&socket) => {
-                self.on_election_closed(socket, &reason, now);
+                self.on_election_closed(socket, &reason.to_string(), now);
             }
-            FromLink::Closed { socket, reason } => self.on_quorum_closed(socket, &reason, now),
+            FromLink::Closed { socket, reason } => self.on_quorum_closed(socket, &reason.to_string(), now),
         }
     }
 

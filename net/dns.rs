@@ -1,14 +1,15 @@
 //! Resolves host names with the system's blocking resolver, on separate threads, and remembers the last answers.
 //!
-//! Every connection looks its host up again, because the addresses of members can change. If the lookup fails or takes
+//! Every connection between members looks its host up again, because the addresses of members can change. If the lookup fails or takes
 //! longer than [`PATIENCE`], the last known answer is used, so an election does not depend on DNS. The members' hosts
 //! are also looked up in the background, because a member may never have dialled its next leader.
 //!
-//! Invariant: a host check never uses a remembered answer after the resolver has reported that the name does not exist.
+//! The proxy opens many connections, so it uses [`Resolver::cached`], where only the first use of a name waits for DNS.
 //!
-//! IPv4 addresses come before IPv6, as in Java, so that a member listens where Java members expect it.
+//! Invariant: a host check never uses a remembered answer after the resolver has reported that the name does not exist.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -17,10 +18,12 @@ use futures_channel::oneshot;
 use runtime::blocking::{self, ThreadPool};
 use runtime::timeout;
 
-use super::reason;
-
-/// Concurrent calls to the resolver, or to Kerberos. A call can hang long after its caller has timed out.
-pub(super) const BLOCKING_CALLS_MAX: usize = 32;
+/// Concurrent calls to the resolver. A call can hang long after its caller has timed out.
+const LOOKUPS_MAX: usize = 64;
+/// The age from which a cached result is looked up again.
+const REFRESH_AFTER: Duration = Duration::from_secs(2);
+/// How often a caller checks whether the first lookup of a cached name has finished.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long to wait for the resolver if an earlier answer is known. A working resolver needs a few milliseconds.
 const PATIENCE: Duration = Duration::from_millis(200);
@@ -34,8 +37,27 @@ const CHECK_PATIENCE: Duration = Duration::from_secs(2);
 /// members' hosts are forgotten.
 const REMEMBERED_MAX: usize = 1024;
 
-/// The result of a lookup, or the reason why it failed.
-type Answer<T> = Result<T, Box<str>>;
+type Answer<T> = Result<T, LookupError>;
+
+/// Why a lookup has failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum LookupError {
+    /// The resolver has reported that the name does not exist.
+    #[error("no such host name: {0}")]
+    NoSuchHost(String),
+    /// The resolver has not answered.
+    #[error("cannot resolve the host name: {0}")]
+    Unavailable(String),
+}
+
+impl From<io::Error> for LookupError {
+    /// The resolver reports most causes only as text.
+    fn from(error: io::Error) -> LookupError {
+        let detail = error.to_string().replace("failed to lookup address information: ", "");
+        let is_temporary = detail.contains("emporary") || error.raw_os_error().is_some();
+        if is_temporary { LookupError::Unavailable(detail) } else { LookupError::NoSuchHost(detail) }
+    }
+}
 
 /// The answers that a server remembers. Clones share them.
 #[derive(Clone, Debug)]
@@ -54,34 +76,67 @@ impl Default for KnownNames {
 
 /// The resolver of one executor.
 #[derive(Debug)]
-pub(super) struct Resolver {
+pub struct Resolver {
     pool: ThreadPool,
     known: KnownNames,
 }
 
 impl Resolver {
-    pub(super) fn new(known: KnownNames) -> Resolver {
-        Resolver { pool: ThreadPool::parallel("names", BLOCKING_CALLS_MAX), known }
+    /// Creates a resolver that remembers its answers in `known`.
+    pub fn new(known: KnownNames) -> Resolver {
+        Resolver { pool: ThreadPool::parallel("names", LOOKUPS_MAX), known }
     }
 
-    /// Returns at least one address for `host`. It may also be an IP address, with or without brackets.
+    /// Returns at least one address for `host`. It may also be an IP address, with or without brackets. IPv4
+    /// addresses come first, as in Java, so that a member listens where Java members expect it.
     ///
     /// # Errors
     /// The lookup failed or found no address, and no earlier one has succeeded.
     ///
     /// # Cancel safety
     /// If cancelled, the lookup keeps running and its result is remembered.
-    pub(super) async fn resolve(&self, host: &str, port: u16) -> Answer<Vec<SocketAddr>> {
+    pub async fn resolve(&self, host: &str, port: u16) -> Answer<Vec<SocketAddr>> {
         let mut addresses = match literal(host) {
             Some(address) => vec![SocketAddr::new(address, port)],
             None => self.known.addresses.get(&self.pool, host, Purpose::Connect).await?,
         };
         addresses.iter_mut().for_each(|address| address.set_port(port));
+        addresses.sort_by_key(SocketAddr::is_ipv6);
         Ok(addresses)
     }
 
+    /// Returns the last known addresses of `host`, starting with the [preferred](Resolver::prefer) one. If they are old, a
+    /// lookup starts in the background.
+    ///
+    /// # Errors
+    /// No lookup has succeeded yet.
+    pub async fn cached(&self, host: &str) -> Answer<Vec<IpAddr>> {
+        if let Some(address) = literal(host) {
+            return Ok(vec![address]);
+        }
+        loop {
+            let known = self.known.addresses.remembered(host);
+            if known.finished_at.is_none_or(|at| runtime::since(at) >= REFRESH_AFTER) {
+                self.refresh(host);
+            }
+            match (known.answer, known.error) {
+                (Some(mut addresses), _) => {
+                    addresses.sort_by_key(|address| Some(address.ip()) != known.preferred);
+                    return Ok(addresses.iter().map(SocketAddr::ip).collect());
+                }
+                (None, Some(error)) => return Err(error),
+                (None, None) => runtime::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Records that one of a host's addresses has accepted a connection.
+    pub fn prefer(&self, host: &str, address: IpAddr) {
+        self.known.addresses.update(host, |known| known.preferred = Some(address));
+    }
+
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
-    pub(super) fn refresh(&self, host: &str) -> bool {
+    pub fn refresh(&self, host: &str) -> bool {
         let is_name = literal(host).is_none();
         if is_name && self.known.addresses.remembered(host).running_since.is_none() {
             self.known.addresses.update(host, |known| known.is_member = true);
@@ -93,14 +148,14 @@ impl Resolver {
     /// Returns the name that reverse DNS has for `address`, if that name also resolves to `address`.
     ///
     /// The owner of an address controls its reverse record, so the record alone proves nothing.
-    pub(super) async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
+    pub async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
         let name = self.known.names.get(&self.pool, &address.to_string(), Purpose::Check).await.ok()?;
         // The resolver parses a name that looks like an address, instead of confirming it.
         (literal(&name).is_none() && self.has_address(&name, address).await).then_some(name)
     }
 
     /// Whether `host` resolves to `address`.
-    pub(super) async fn has_address(&self, host: &str, address: IpAddr) -> bool {
+    pub async fn has_address(&self, host: &str, address: IpAddr) -> bool {
         if let Some(literal) = literal(host) {
             return literal == address;
         }
@@ -135,6 +190,10 @@ struct Remembered<T> {
     running_since: Option<Instant>,
     /// When the last lookup began.
     requested_at: Option<Instant>,
+    /// When the last lookup ended, and its error.
+    finished_at: Option<Instant>,
+    error: Option<LookupError>,
+    preferred: Option<IpAddr>,
     /// Whether it is, or was, the host of a member.
     is_member: bool,
 }
@@ -158,7 +217,7 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
             // The lookup stores its result before it completes.
             timeout(patience, self.start(pool, name)).await;
         }
-        usable(self.remembered(name)).ok_or_else(|| reason::NO_SUCH_HOST.into())
+        usable(self.remembered(name)).ok_or_else(|| LookupError::NoSuchHost("it was withdrawn".into()))
     }
 
     /// Starts a lookup. It runs even if the returned future is dropped.
@@ -174,12 +233,13 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
             this.update(&owned, |known| known.record(&answer));
             drop(sender.send(answer));
         });
-        if started.is_err() {
-            self.update(name, |known| known.running_since = None);
+        let started = started.map_err(|error| LookupError::Unavailable(error.to_string()));
+        if let Err(error) = &started {
+            self.update(name, |known| known.record(&Err(error.clone())));
         }
         async {
-            started.map_err(|error| format!("cannot resolve the host name: {error}"))?;
-            answer.await.map_err(|_| "cannot resolve the host name: the call panicked")?
+            started?;
+            answer.await.map_err(|_| LookupError::Unavailable("the call panicked".into()))?
         }
     }
 
@@ -202,10 +262,10 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 
 impl<T: Clone> Remembered<T> {
     fn record(&mut self, answer: &Answer<T>) {
-        self.running_since = None;
+        (self.running_since, self.finished_at, self.error) = (None, Some(runtime::now()), answer.clone().err());
         match answer {
             Ok(answer) => (self.answer, self.is_withdrawn) = (Some(answer.clone()), false),
-            Err(reason) => self.is_withdrawn |= reason.starts_with(reason::NO_SUCH_HOST),
+            Err(error) => self.is_withdrawn |= matches!(error, LookupError::NoSuchHost(_)),
         }
     }
 }
@@ -220,14 +280,14 @@ fn unbracketed(host: &str) -> &str {
 }
 
 fn look_up_addresses(host: &str) -> Answer<Vec<SocketAddr>> {
-    let mut addresses = blocking::resolve(unbracketed(host)).map_err(|error| reason::of_lookup(&error))?;
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    if addresses.is_empty() { Err("no such host name: it has no address".into()) } else { Ok(addresses) }
+    let addresses = blocking::resolve(unbracketed(host))?;
+
+    if addresses.is_empty() { Err(LookupError::NoSuchHost("it has no address".into())) } else { Ok(addresses) }
 }
 
 fn look_up_name(address: &str) -> Answer<String> {
-    let address = literal(address).ok_or(reason::NO_SUCH_HOST)?;
-    dns_lookup::lookup_addr(&address).map_err(|error| reason::of_lookup(&error))
+    let address = literal(address).ok_or_else(|| LookupError::NoSuchHost(address.into()))?;
+    Ok(dns_lookup::lookup_addr(&address)?)
 }
 
 #[cfg(test)]
@@ -235,7 +295,7 @@ mod tests {
     use super::*;
     use runtime::Executor;
 
-    fn resolved(host: &str) -> Result<Vec<SocketAddr>, Box<str>> {
+    fn resolved(host: &str) -> Answer<Vec<SocketAddr>> {
         Executor::new(None).unwrap().run(async { Resolver::new(KnownNames::default()).resolve(host, 7).await })
     }
 
@@ -263,12 +323,26 @@ mod tests {
             (lookups.get(&pool, "a", Purpose::Connect).await.ok(), lookups.get(&pool, "a", Purpose::Check).await.ok())
         };
         executor.run(async {
-            let is_down = || Err("cannot resolve the host name".into());
+            let is_down = || Err(io::Error::other("Temporary failure in name resolution").into());
             assert_eq!(after(Ok(1)).await, (Some(1), Some(1)));
             assert_eq!(after(is_down()).await, (Some(1), Some(1)));
-            assert_eq!(after(Err(reason::NO_SUCH_HOST.into())).await, (Some(1), None));
+            assert_eq!(after(Err(io::Error::other("Name or service not known").into())).await, (Some(1), None));
             assert_eq!(after(is_down()).await, (Some(1), None));
             assert_eq!(after(Ok(2)).await, (Some(2), Some(2)));
+        });
+    }
+
+    #[test]
+    fn cached_addresses_outlast_an_outage_and_start_with_the_preferred_one() {
+        let addresses = Lookups::new(|_| Err(LookupError::Unavailable("down".into())));
+        let resolver = Resolver::new(KnownNames { addresses: Arc::clone(&addresses), ..KnownNames::default() });
+        let [first, second] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
+        Executor::new(None).unwrap().run(async {
+            assert_eq!(resolver.cached("a").await, Err(LookupError::Unavailable("down".into())));
+            addresses.update("a", |known| known.record(&Ok(vec![first, second])));
+            resolver.prefer("a", second.ip());
+            assert!(addresses.start(&resolver.pool, "a").await.is_err());
+            assert_eq!(resolver.cached("a").await, Ok(vec![second.ip(), first.ip()]));
         });
     }
 
@@ -282,7 +356,7 @@ mod tests {
 
     #[test]
     fn an_invalid_host_name_is_an_error() {
-        let reason = resolved("a name\0with a nul").unwrap_err();
+        let reason = resolved("a name\0with a nul").unwrap_err().to_string();
         assert!(reason.starts_with("no such host name"), "{reason}");
     }
 }

@@ -1,0 +1,58 @@
+//! The HTTP/1 server of the admin port and of the metrics ports. It runs on tokio.
+//!
+//! Invariant: a port has at most [`CONNECTIONS_MAX`] connections, each with a limited lifetime.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+/// The most connections of one port.
+pub const CONNECTIONS_MAX: usize = 64;
+/// The lifetime of a connection to a metrics port.
+pub const METRICS_LIFETIME: Duration = Duration::from_secs(600);
+/// How long a response may continue after its connection's lifetime.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before `accept` is retried, for example when file descriptors have run out.
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Spawns the task that `start` returns for each connection. Runs until the process exits.
+pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: impl Fn(TcpStream, SocketAddr) -> F) {
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+        match listener.accept().await.map(|(stream, peer)| start(stream, peer)) {
+            Ok(task) => drop(tokio::spawn(async move { drop((task.await, slot)) })),
+            Err(_) => sleep(ACCEPT_RETRY_PAUSE).await,
+        }
+    }
+}
+
+/// Answers a connection's requests. It is closed if a request's header takes longer than `idle`, and after `lifetime`, so
+/// that a client that stops reading frees its slot. A client's errors are not logged.
+pub async fn serve<B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static, F: Future<Output = Response<B>>>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    idle: Duration,
+    lifetime: Duration,
+    answer: impl Fn(Request<Incoming>) -> F,
+) {
+    let service = service_fn(|request| async { Ok::<_, Infallible>(answer(request).await) });
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(idle);
+    let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
+    if timeout(lifetime, connection.as_mut()).await.is_err() {
+        connection.as_mut().graceful_shutdown();
+        _ = timeout(LAST_RESPONSE_TIMEOUT, connection).await;
+    }
+}

@@ -1,0 +1,85 @@
+//! Why a connection to another member was lost or could not be established.
+
+use std::io::{self, ErrorKind};
+
+use net::dns::LookupError;
+
+/// The cause, with a short description for logs.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum LinkError {
+    /// Nothing answers at the address.
+    #[error("{0}")]
+    Unreachable(&'static str),
+    /// The host name has no known address.
+    #[error(transparent)]
+    Lookup(#[from] LookupError),
+    /// The peer closed its side of the connection.
+    #[error("closed by the peer")]
+    Closed,
+    /// A TLS handshake or a login did not end in time.
+    #[error("the handshake timed out")]
+    HandshakeTimedOut,
+    /// A cause that callers only report.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl LinkError {
+    pub(super) const TIMED_OUT: LinkError = LinkError::Unreachable("timed out");
+
+    /// Returns whether nothing listens at the address. A failure of TLS, Kerberos or the resolver does not show that.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self, LinkError::Unreachable(_) | LinkError::Lookup(LookupError::NoSuchHost(_)))
+    }
+}
+
+impl From<io::Error> for LinkError {
+    fn from(error: io::Error) -> LinkError {
+        match error.kind() {
+            ErrorKind::ConnectionRefused => LinkError::Unreachable("refused"),
+            ErrorKind::TimedOut => LinkError::TIMED_OUT,
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => "reset by the peer".into(),
+            ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {
+                LinkError::Unreachable("no route to the host")
+            }
+            _ => error.to_string().into(),
+        }
+    }
+}
+
+impl From<String> for LinkError {
+    fn from(text: String) -> LinkError {
+        LinkError::Other(text)
+    }
+}
+
+impl From<&str> for LinkError {
+    fn from(text: &str) -> LinkError {
+        text.to_owned().into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_errors_have_short_descriptions() {
+        let text = |raw| LinkError::from(io::Error::from_raw_os_error(raw)).to_string();
+        assert_eq!(
+            [111, 110, 104, 113].map(text),
+            ["refused", "timed out", "reset by the peer", "no route to the host"]
+        );
+        assert!(text(105).contains("105"), "anything else is the kernel's own text");
+    }
+
+    #[test]
+    fn an_unknown_host_differs_from_a_resolver_failure() {
+        let [unknown, down] = ["Name or service not known", "Temporary failure in name resolution"].map(|detail| {
+            LinkError::Lookup(io::Error::other(format!("failed to lookup address information: {detail}")).into())
+        });
+        assert_eq!(unknown.to_string(), "no such host name: Name or service not known");
+        assert_eq!(down.to_string(), "cannot resolve the host name: Temporary failure in name resolution");
+        assert!(unknown.is_unreachable() && !down.is_unreachable());
+    }
+}
