@@ -8,6 +8,7 @@
 
 pub mod barrier;
 mod founder;
+pub mod housekeeping;
 mod member;
 mod roles;
 mod shutdown;

@@ -11,6 +11,9 @@ use zab::outbox::Epochs;
 
 use crate::mailbox::messages::{ToFrontend, ToLog, ToReplica};
 
+/// The most sessions or connections whose invariants are checked after a turn. Only a server with a monitor checks them.
+pub(crate) const CHECKED_MAX: usize = 16;
+
 /// Observes one server. Its methods may be called while a role is borrowed.
 pub trait Monitor {
     /// The server has recovered `generation` of its state. If that `is_damaged`, the tree is empty.
@@ -27,7 +30,7 @@ pub trait Monitor {
     fn on_log_command(&self, command: &ToLog);
     /// The replica announces a transaction to the frontends.
     fn on_announced(&self, txn: &Txn);
-    /// The replica tells all frontends whether to serve clients.
+    /// The replica sends a message to all frontends.
     fn on_broadcast(&self, message: &ToFrontend);
     /// The replica replaces its tree with `tree`.
     fn on_tree_replaced(&self, tree: &Tree);

@@ -2,66 +2,75 @@
 //!
 //! A write takes this path:
 //!
-//! 1. [`Replica::handle`] receives it from a frontend. A follower or observer forwards it to the leader
-//!    (`member/learning.rs`), where it arrives in `member/leading.rs`.
-//! 2. `write.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
-//! 3. `log_port.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member/mod.rs`).
-//! 4. `announce.rs` learns that it is committed, and sends it to every frontend, in order.
+//! 1. `requests.rs` receives it from a frontend. A follower or observer forwards it to the leader (`learning.rs`).
+//! 2. `leading.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
+//! 3. `database.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member.rs`).
+//! 4. Once it is committed, `announce.rs` sends it to every frontend, in order.
 //!
-//! The other files are not on this path: `sessions.rs` opens and expires sessions, `snapshots.rs` and `housekeeping.rs` do
-//! background work, and the rest of `member/` handles elections, catching up and reconfiguration.
+//! `requests/resume.rs` has all steps of a session that resumes on another connection.
 //!
-//! Invariant on a standalone server: applied <= announced <= durable <= prepared, by zxid. A member announces what a
-//! quorum has on disk.
-//!
-//! Client connections belong to the serve role, and disk I/O to the log role.
+//! The state is divided by its lifetime. The `Role` ends with its term, the `Clients` survive an election, and the
+//! `Database` lasts as long as the process. A *handler*, such as `Leading`, borrows the parts that it needs for one event.
+//! Only the `Driver`, which executes Zab's actions, changes the role.
 
 mod announce;
+mod clients;
 mod control;
-pub mod housekeeping;
+mod database;
+mod digests;
+mod driver;
+mod frontends;
+mod leading;
+mod learning;
 pub mod log_port;
+mod looking;
 pub mod member;
 #[cfg(test)]
 mod replay_tests;
+mod requests;
+mod role;
 mod sessions;
 pub mod snapshots;
-mod status;
-mod syncs;
-mod write;
 
 use std::cell::RefCell;
-use std::collections::{HashMap, VecDeque};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use ::status::command::FourLetterCommand;
-use ::status::roles::{ReplicaStatus, RoleStatus, StatusQueryId};
-use data_dir::snapshot::config_in_tree;
-use ids::{Millis, SessionId, Xid, Zxid};
-use metrics::Metrics;
+use config::LocalSessions;
+use futures_channel::oneshot;
+use ids::{Millis, SessionId, Zxid};
+use metrics::{Counter, Metrics};
 use process::shared::{LogRoom, Shared};
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use runtime::work::{self, Slice};
-use tree::acl::Identity;
-use tree::code::Code;
-use tree::effects::Effects;
-use tree::prep::{Prep, PrepSettings};
+use status::command::FourLetterCommand;
+use status::roles::{ReplicaStatus, RoleStatus, StatusQueryId};
+use tree::prep::PrepSettings;
 use tree::reaper::ReaperSweep;
-use tree::request::Request;
 use tree::session::SessionTracker;
 use tree::tree::Tree;
-use zab::message::LinkId;
 
-use crate::link::messages::ToLink;
+use crate::link::messages::{FromLink, ToLink};
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica};
+use crate::mailbox::messages::{FromLog, ToFrontend, ToLog, ToReplica};
 use crate::monitor;
+use announce::Announcer;
+use clients::Clients;
+use clients::syncs::SyncWaiter;
+use control::Controls;
+use database::Database;
+use driver::{Driver, DriverState};
+use frontends::Frontends;
+use leading::{Leading, Sequencer};
 use log_port::LogPort;
+use looking::Looking;
 use member::{Member, MemberParts};
+use requests::Requests;
+use role::Role;
+use sessions::local::LocalSessionSet;
 use snapshots::SnapshotControl;
-use syncs::SyncHistory;
 
 /// The arguments of [`Replica::new`].
 pub struct ReplicaParts {
@@ -71,7 +80,7 @@ pub struct ReplicaParts {
     pub applies: bool,
     /// The connection to the log.
     pub log: Rc<LogPort>,
-    /// The mailboxes to the frontends, by core index.
+    /// The mailboxes to the frontends, by their index.
     pub frontends: Vec<Outlet<ToFrontend>>,
     /// Flags and counters shared by all executors.
     pub shared: Arc<Shared>,
@@ -81,8 +90,7 @@ pub struct ReplicaParts {
     pub force_sync: bool,
     /// The number of unsynced log bytes above which the server stops reading from clients.
     pub behind_bytes: u64,
-    /// An empty session tracker.
-    pub sessions: SessionTracker,
+
     /// The id of the first new session.
     pub first_session: SessionId,
     /// The granularity of session expiry in ms.
@@ -93,91 +101,16 @@ pub struct ReplicaParts {
     pub member: Option<MemberParts>,
 }
 
-/// A request to resume a session.
-#[derive(Clone, Copy, Debug)]
-struct Resumption {
-    session: SessionId,
-    timeout_ms: i32,
-    /// Set if a proxy moves the session: the last zxid on its connection.
-    moved_after: Option<Zxid>,
-}
-
-/// The current owner of a session.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum SessionOwner {
-    /// A client connection on this server.
-    Here(ClientConn),
-    /// A learner of this leader, identified by its link.
-    There(LinkId),
-}
-
-/// A snapshot threshold that is never reached.
-const NOT_DUE: (u64, u64) = (u64::MAX, u64::MAX);
-
 /// The replica role: orders writes and tracks sessions.
 pub struct Replica {
-    tree: Rc<RefCell<Tree>>,
-    /// Whether the replica applies announced transactions itself. Otherwise the frontend on this executor does.
-    applies: bool,
-    effects: Effects,
-    prep: Prep,
-    settings: PrepSettings,
-    sessions: SessionTracker,
-    owners: HashMap<SessionId, SessionOwner>,
-    /// Sessions that have expired and are marked as closing, but whose close is not logged yet. Bounded by the number
-    /// of sessions.
-    expired: VecDeque<SessionId>,
-    /// Connections that resume a session once its fence or its last write, with this zxid, is announced. At most one entry
-    /// per session.
-    attaching: Vec<(Zxid, SessionId, ClientConn)>,
-    /// The connection to the log.
-    pub log: Rc<LogPort>,
-    /// Requests that wait for room in the log or for a new leader, in order. Bounded, because clients are not read
-    /// meanwhile.
-    held: VecDeque<ToReplica>,
-    frontends: Vec<Outlet<ToFrontend>>,
+    role: Role,
+    clients: Clients,
+    db: Database,
+    announcer: Announcer,
+    controls: Controls,
+    /// `None` on a standalone server.
+    member: Option<Box<(Member, DriverState)>>,
     shared: Arc<Shared>,
-    /// Transactions that are prepared but not yet announced, in zxid order.
-    outstanding: VecDeque<Committed>,
-    /// The transactions announced in this turn that have not been posted yet. They are posted as one message.
-    /// It is empty outside `announce`. Code that `announce` calls must use `post_to_frontend`, or it would overtake them.
-    gathered: RefCell<Vec<Committed>>,
-    prepared: Zxid,
-    durable: Zxid,
-    syncs: SyncHistory,
-    controls: control::PendingControls,
-    /// The last zxid that may be announced: durable here on a standalone server, or on a quorum in an ensemble.
-    committed: Zxid,
-    announced: Zxid,
-    /// The number of unsynced bytes above which clients are not read. It is a quarter of the log's own limit, so that
-    /// requests already received always fit.
-    behind_bytes: u64,
-    /// The total size of all entries given to the log, and of those it has synced.
-    logged_bytes: u64,
-    synced_bytes: u64,
-    force_sync: bool,
-    next_session: i64,
-    tick_ms: i64,
-    /// The snapshot directory. It changes when a new generation is adopted.
-    pub snapshot_dir: Rc<RefCell<PathBuf>>,
-    /// Controls whether snapshots may be written.
-    pub snapshot_control: Rc<SnapshotControl>,
-    member: Option<Box<Member>>,
-    accepting: bool,
-    /// When a write was last logged as rejected to protect Java members.
-    java_warning_at: Option<Millis>,
-    /// Transactions and log bytes since the last snapshot began, and the thresholds for the next one.
-    since_snapshot: (u64, u64),
-    snapshot_at: (u64, u64),
-    /// Notified when a snapshot is due.
-    pub snapshot_due: Rc<Notify>,
-    /// Notified when a new ensemble configuration takes effect.
-    pub members_changed: Rc<Notify>,
-    /// Notified when [`announce`](Replica::announce) has work that no event will trigger: the rest of a backlog, or
-    /// transactions that need not wait for a sync (`forceSync=no`).
-    pub unsynced_work: Rc<Notify>,
-    /// Notified when a member's next tick must run immediately.
-    pub alarm: Rc<Notify>,
     /// The replica's metrics.
     pub metrics: Metrics,
 }
@@ -186,315 +119,312 @@ impl Replica {
     /// Creates a replica that continues after the tree's last zxid. All recovered sessions get their full timeout,
     /// starting at `now`.
     pub fn new(parts: ReplicaParts, now: Millis) -> Replica {
-        let ReplicaParts {
-            tree,
-            applies,
-            log,
-            frontends,
-            shared,
-            settings,
-            force_sync,
-            behind_bytes,
-            mut sessions,
-            first_session,
-            tick_ms,
-            snapshot_dir,
-            member,
-        } = parts;
-        let snapshot_control = Rc::new(SnapshotControl::default());
-        let last = tree.borrow().last_zxid();
-        let seen = config_in_tree(&tree.borrow());
-        if member.is_some() {
-            snapshot_control.set_durable(last);
-        }
-        // A member tracks sessions only while it is the leader.
-        if member.is_none() {
-            for (session, timeout_ms) in tree.borrow().sessions() {
-                sessions.track(session, timeout_ms, now);
-            }
-        }
-        let member = member.map(|parts| Box::new(Member::new(parts, last, seen, now).with_state_of(&shared)));
-        Replica {
-            tree,
-            applies,
-            effects: Effects::without_changes(),
-            prep: Prep::new(),
-            settings,
-            sessions,
-            owners: HashMap::new(),
-            expired: VecDeque::new(),
-            attaching: Vec::new(),
-            log,
-            held: VecDeque::new(),
-            frontends,
-            shared,
-            outstanding: VecDeque::new(),
-            gathered: RefCell::default(),
-            prepared: last,
-            durable: last,
-            syncs: SyncHistory::default(),
-            controls: control::PendingControls::default(),
-            committed: last,
-            announced: last,
-            behind_bytes,
-            logged_bytes: 0,
-            synced_bytes: 0,
-            force_sync,
-            next_session: first_session.to_i64(),
-            tick_ms,
-            snapshot_dir: Rc::new(RefCell::new(snapshot_dir)),
-            snapshot_control,
-            member,
-            members_changed: Rc::new(Notify::default()),
-            accepting: true,
-            java_warning_at: None,
-            since_snapshot: (0, 0),
-            snapshot_at: NOT_DUE,
-            snapshot_due: Rc::new(Notify::default()),
-            unsynced_work: Rc::new(Notify::default()),
-            alarm: Rc::new(Notify::default()),
-            metrics: Metrics::new(),
-        }
+        let db = Database::new(&parts);
+        let ReplicaParts { frontends, shared, first_session, tick_ms, member, .. } = parts;
+        let (role, rule) = match &member {
+            Some(member) => (Role::Looking(Looking::default()), member.local_sessions),
+            None => (Role::Standalone(Sequencer::new(&db, tick_ms, now)), LocalSessions::Never),
+        };
+        let member = member.map(|parts| {
+            db.snapshots().set_durable(db.announced());
+            let driver = DriverState::new(&parts, Arc::clone(&shared), now);
+            Box::new((Member::new(parts, &db.tree().borrow(), shared.is_damaged(), now), driver))
+        });
+        let clients = Clients::new(Frontends::new(frontends), first_session, LocalSessionSet::new(rule, tick_ms));
+        let (announcer, controls) = Default::default();
+        Replica { role, clients, db, announcer, controls, member, shared, metrics: Metrics::new() }
     }
 
     /// Returns the replica's tree.
     pub fn tree(&self) -> &Rc<RefCell<Tree>> {
-        &self.tree
+        self.db.tree()
     }
 
-    /// Handles a message from a frontend, or holds it until the log has room.
-    ///
-    /// Heartbeats, surveys and control requests need no ordering and are handled immediately, so they still work while writes wait.
-    pub fn handle(&mut self, message: ToReplica, now: Now) {
-        monitor::notify(|monitor| monitor.on_request(&message));
-        match message {
-            ToReplica::Touch(session) if self.leads() || self.is_local(session) => self.touch(session, now),
-            ToReplica::Touch(session) => self.note_touch(session),
-            ToReplica::QueryStatus(query, word) => self.start_status_query(query, word, now),
-            ToReplica::Status(query, status) => {
-                self.post_to_frontend(query.frontend, ToFrontend::Status(query, status))
-            }
-            ToReplica::Control(call) => self.on_control(call, now),
-            ToReplica::Described(envelope) => self.route_control(*envelope, now),
-            message if self.is_suspended() => self.hold_while_suspended(message),
-            message if !self.held.is_empty() || self.must_wait() => self.held.push_back(message),
-            message => self.handle_in_order(message, now),
-        }
-    }
-
-    /// Whether held requests wait only for their slice.
-    pub fn can_resume_held(&self) -> bool {
-        !self.held.is_empty() && !self.must_wait()
-    }
-
-    /// Resumes one slice of the held requests.
-    fn handle_held(&mut self, now: Now) {
-        let slice = Slice::begin();
-        while !self.must_wait()
-            && !slice.is_used_up()
-            && let Some(message) = self.held.pop_front()
-        {
-            work::charge(1);
-            self.handle_in_order(message, now);
-        }
-    }
-
-    fn handle_in_order(&mut self, message: ToReplica, now: Now) {
-        let Some(message) = self.handle_as_local(message, now) else { return };
-        match message {
-            ToReplica::Resume { origin, session, seen, is_password_right: true, .. } if self.is_lost(seen) => {
-                self.expire_after_loss(origin, session, seen, now);
-            }
-            // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
-            ToReplica::Resume { origin, session, moved_after: Some(seen), .. } if self.is_lost(seen) => {
-                self.post_to_frontend(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
-            }
-            message if !self.leads() => self.forward(message),
-            ToReplica::Write(write) => self.write(&write, now),
-            ToReplica::Open { reply_to, timeout_ms, seen } => self.open(reply_to, timeout_ms, seen, now),
-            ToReplica::Resume { origin, session, timeout_ms, seen, is_password_right, moved_after } => {
-                self.attach(origin, Resumption { session, timeout_ms, moved_after }, is_password_right, seen, now);
-            }
-            ToReplica::Close { reply_to, session, cxid } => self.close_session(reply_to, session, cxid, now),
-            ToReplica::Sync { reply_to, .. } if self.member.is_some() => self.sync_here(reply_to, now),
-            ToReplica::Sync { reply_to: ReplyTo { origin, request_id }, .. } => {
-                self.post_to_frontend(origin.frontend, ToFrontend::Synced { conn: origin.conn, request_id });
-            }
-            // The leader keeps the session's last owner, so that it can reject stale requests that a learner forwards
-            // late.
-            ToReplica::Release { .. } if self.member.is_some() => {}
-            ToReplica::Release { origin, session } => self.detach(origin, session),
-            ToReplica::Touch(_)
-            | ToReplica::QueryStatus(..)
-            | ToReplica::Status(..)
-            | ToReplica::Control(_)
-            | ToReplica::Described(_) => {
-                unreachable!("these messages are handled in `handle`")
-            }
-        }
-    }
-
-    /// Opens the election and quorum ports, if this server is a member of an ensemble.
-    pub fn open_member_ports(&self) {
-        if let Some(member) = &self.member {
-            member.send_hosts_to_link();
-            member.link().post(ToLink::Listen);
-        }
-    }
-
-    /// Deletes a container or TTL node that `sweep` has found, unless it has been written or replaced in the meantime.
-    pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep, now: Now) {
-        if self.has_room() && sweep.is_still_due(&self.tree.borrow(), &self.prep, path) {
-            let request = Request::DeleteContainer { path };
-            self.order(&request, &RequestSource::by_server(SessionId::NONE), now);
-        }
-    }
-
-    /// Collects the data for a four-letter command from the replica and all frontends. The results go to the frontend
-    /// that received the command.
-    fn start_status_query(&mut self, query: StatusQueryId, word: FourLetterCommand, now: Now) {
-        let by_expiry = |sessions: &SessionTracker| {
-            let buckets = sessions.buckets().filter(|_| word == FourLetterCommand::Dump);
-            buckets.map(|(due, ids)| (due, ids.collect())).collect()
-        };
-        let ensemble = self.ensemble_status(now.monotonic);
-        if let Some(ensemble) = ensemble.as_ref().filter(|_| word == FourLetterCommand::Mntr) {
-            // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
-            self.note_lag(&ensemble.members);
-        }
-        let status = ReplicaStatus {
-            metrics: word.needs_metrics().then(|| self.metrics.clone()),
-            local_sessions: self.local_sessions().map_or(0, SessionTracker::len),
-            outstanding: self.outstanding.len(),
-            has_room: self.log.room() != LogRoom::Out,
-            ensemble,
-            expiries: self.leads().then(|| by_expiry(&self.sessions)),
-            local_expiries: self.local_sessions().map(by_expiry),
-        };
-        if word == FourLetterCommand::Srst {
-            self.metrics.reset();
-        }
-        for frontend in &self.frontends {
-            frontend.post(ToFrontend::QueryStatus(query, word));
-        }
-        self.post_to_frontend(query.frontend, ToFrontend::Status(query, Box::new(RoleStatus::Replica(status))));
-    }
-
-    /// Posts a message to one frontend, after all transactions announced so far.
-    fn post_to_frontend(&self, frontend: u16, message: ToFrontend) {
-        self.post_gathered();
-        self.frontends[usize::from(frontend)].post(message);
-    }
-
-    fn refuse(&self, reply_to: ReplyTo, code: Code) {
-        self.post_to_frontend(
-            reply_to.origin.frontend,
-            ToFrontend::Refused { conn: reply_to.origin.conn, request_id: reply_to.request_id, code },
-        );
-    }
-
-    /// Closes a connection that no longer owns its session, and releases one of its requests.
-    fn reject_former_owner(&self, ReplyTo { origin, request_id }: ReplyTo) {
-        self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
-        self.post_to_frontend(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
+    /// Returns the state that the replica shares with the task that writes snapshots.
+    pub fn snapshots(&self) -> &Rc<SnapshotControl> {
+        self.db.snapshots()
     }
 
     /// Returns the ensemble state, or `None` on a standalone server.
     pub fn member(&self) -> Option<&Member> {
-        self.member.as_deref()
+        self.member.as_deref().map(|(member, _)| member)
+    }
+
+    /// Is notified when [`announce`](Replica::announce) has work that no event will trigger.
+    pub(crate) fn backlog(&self) -> &Rc<Notify> {
+        self.db.backlog()
     }
 
     /// Returns the number of transactions that are prepared but not yet announced.
     pub fn outstanding(&self) -> usize {
-        self.outstanding.len()
+        self.db.outstanding().len()
     }
 
-    /// Whether local clients are waiting for commits that are expected soon. False for a member that lost its leader,
-    /// because its logged transactions may never commit.
-    pub fn awaits_commits(&self) -> bool {
-        if self.leads() {
-            return !self.outstanding.is_empty();
+    /// Prefetches the nodes that `messages` will access. See [`Tree::prefetch`].
+    pub fn prefetch_requests(&self, messages: &[ToReplica]) {
+        self.tree().borrow().prefetch(messages.iter().filter_map(|message| match message {
+            ToReplica::Write(write) => codec::request::peek_path(&write.body),
+            _ => None,
+        }));
+    }
+
+    /// Handles a message from a frontend. Heartbeats, status queries and control requests need no ordering, so they still
+    /// work while writes wait.
+    pub fn handle(&mut self, message: ToReplica, now: Now) {
+        monitor::notify(|monitor| monitor.on_request(&message));
+        match message {
+            ToReplica::Touch(session) => self.with_requests(now, |requests, _| requests.touch(session)),
+            ToReplica::QueryStatus(query, command) => self.start_status_query(query, command, now),
+            ToReplica::Status(id, status) => self.clients.frontends.post(id.frontend, ToFrontend::Status(id, status)),
+            ToReplica::Control(call) => self.with_requests(now, |requests, controls| controls.start(requests, call)),
+            ToReplica::Described(reply) => {
+                self.with_requests(now, |requests, controls| controls.route(requests, *reply))
+            }
+            message => self.with_requests(now, |requests, _| requests.handle(message)),
         }
-        self.member.as_ref().is_some_and(|member| member.awaits_leader())
     }
 
-    /// Sets the number of transactions and of log bytes, counted from the start of the last snapshot, at which the next
-    /// one is due.
-    pub fn set_snapshot_at(&mut self, txns: u64, bytes: u64) {
-        self.snapshot_at = (txns, bytes);
-        self.count_towards_snapshot(0, 0);
-    }
-
-    /// Resets the snapshot counters when a snapshot begins.
-    pub fn snapshot_begins(&mut self) {
-        self.since_snapshot = (0, 0);
-        self.snapshot_at = NOT_DUE;
-    }
-
-    /// Adds to the snapshot counters, and notifies `snapshot_due` if a threshold is reached.
-    pub fn count_towards_snapshot(&mut self, txns: u64, bytes: u64) {
-        self.since_snapshot.0 += txns;
-        self.since_snapshot.1 += bytes;
-        if self.since_snapshot.0 >= self.snapshot_at.0 || self.since_snapshot.1 >= self.snapshot_at.1 {
-            self.snapshot_at = NOT_DUE;
-            self.snapshot_due.notify();
+    /// Handles a message from the log role.
+    pub fn on_log(&mut self, report: FromLog, now: Now) {
+        self.announcer.on_log(&report, &mut self.metrics, now);
+        if let FromLog::Durable { upto, synced_bytes, .. } = report {
+            self.db.on_synced(synced_bytes);
+            if self.member.is_none() {
+                self.db.commit_durable(upto);
+            }
         }
+        self.drive(now, |driver| driver.on_log(report));
+    }
+
+    /// Handles messages from the link role, with at most one slice of work per connection. The rest is left for
+    /// [`announce`](Replica::announce).
+    pub fn on_link(&mut self, messages: impl Iterator<Item = FromLink>, now: Now) {
+        self.drive(now, |driver| messages.for_each(|message| driver.on_link(message)));
+    }
+
+    /// Returns how long a member may sleep before its next tick, unless its alarm is notified.
+    pub fn time_to_next_tick(&mut self, now: Now) -> Duration {
+        self.member.as_deref_mut().map_or(Duration::MAX, |(member, _)| member.time_to_next_tick(now))
+    }
+
+    /// Runs a member's timers.
+    pub fn on_member_tick(&mut self, now: Now) {
+        self.drive(now, |driver| driver.on_tick());
+    }
+
+    /// Marks every session that has timed out as closing, and closes the first of them. [`announce`](Replica::announce)
+    /// closes the rest. Expiry is postponed while the log has no room, and during and shortly after a stall.
+    pub fn expire(&mut self, now: Now) {
+        let horizon = self.drive(now, |driver| driver.expiry_horizon()).unwrap_or(now.monotonic);
+        self.metrics.count(Counter::StaleSessionsExpired, self.clients.sessions.expire_local(horizon));
+        self.lead(now, |leading| leading.expire(horizon));
+    }
+
+    /// Deletes a container or TTL node that `sweep` has found, unless it has been written or replaced in the meantime.
+    pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep, now: Now) {
+        self.lead(now, |leading| leading.delete_container(path, sweep));
+    }
+
+    /// Starts a sync for a backup. The receiver gets the last applied zxid, or is cancelled if this member has or gets no leader.
+    ///
+    /// Returns `None` if the caller has to try again, because leadership is being handed over.
+    pub(crate) fn begin_backup_sync(&mut self, now: Now) -> Option<oneshot::Receiver<Zxid>> {
+        let (sender, receiver) = (!self.role.is_paused()).then(oneshot::channel)?;
+        self.with_requests(now, |requests, _| requests.sync(SyncWaiter::Backup(sender)));
+        Some(receiver)
+    }
+
+    /// Makes a member stop serving and reload its tree from disk, because a snapshot has found the tree corrupt.
+    pub fn reload_corrupt_tree(&mut self, now: Now) {
+        self.drive(now, |driver| driver.reload_corrupt_tree());
+    }
+
+    /// Makes a member stop serving, and fetch the state from a leader that the other members elect or keep.
+    pub fn replace_diverged_tree(&mut self, now: Now) {
+        self.drive(now, |driver| driver.replace_diverged_tree());
+    }
+
+    /// Continues with the work that earlier turns have left over, and announces committed transactions. It does at most
+    /// one slice of each kind of work. Returns whether there is more.
+    pub fn announce(&mut self, now: Now) -> bool {
+        self.resume_input(now);
+        self.lead(now, |leading| leading.close_expired());
+        self.announce_committed(now)
+    }
+
+    /// Like [`announce`](Replica::announce), but closes no expired sessions. Closing a slice of them after every tick and every
+    /// message from another member would delay acknowledgements and heartbeats.
+    pub(crate) fn announce_without_expiry(&mut self, now: Now) -> bool {
+        self.resume_input(now);
+        self.announce_committed(now)
+    }
+
+    /// Called when the frontend on this executor has applied all announced transactions.
+    pub fn on_applied(&mut self, upto: Zxid, now: Now) {
+        assert_eq!(upto, self.db.announced(), "what is announced is applied in the same turn");
+        self.role.on_applied(upto, &mut self.metrics);
+        self.drive(now, |driver| driver.begin_term_if_applied());
+    }
+
+    /// Sends the messages posted in this turn.
+    pub fn dispatch(&mut self, now: Now) {
+        self.drive(now, |driver| driver.end_turn());
+        self.db.dispatch();
+        self.update_backpressure();
+        self.clients.frontends.outlets().for_each(Outlet::dispatch);
+        monitor::notify(|_| self.role.check(&self.clients, &self.db));
+    }
+
+    /// Whether the log or a mailbox is so far behind that requests from frontends must wait.
+    pub fn is_congested(&self) -> bool {
+        self.is_behind()
+            || self.db.log().is_full()
+            || self.member().is_some_and(|member| member.link().is_full())
+            || self.clients.frontends.outlets().any(Outlet::is_full)
+    }
+
+    /// Gives up leadership before a planned stop, handing it over if another member can take it. Local requests are
+    /// held meanwhile, and then forwarded to the new leader.
+    pub fn leave(&mut self, now: Now) {
+        self.drive(now, |driver| driver.leave());
+    }
+
+    /// Whether client requests are waiting for a new leader.
+    pub fn is_handing_over(&self) -> bool {
+        self.role.is_paused() || (!self.role.leads() && !self.clients.held.is_empty())
     }
 
     /// Stops accepting writes for shutdown. Held writes are refused too, in slices.
     pub fn stop_accepting(&mut self, now: Now) {
-        self.accepting = false;
-        self.handle_held(now);
-        self.unsynced_work.notify();
+        self.db.stop_accepting();
+        self.with_requests(now, |requests, _| requests.handle_held());
+        self.backlog().notify();
     }
 
-    /// Whether client requests must be held, for room in the log or for a new leader.
-    fn must_wait(&self) -> bool {
-        self.is_paused() || (self.leads() && self.lacks_room())
+    /// Whether local clients are waiting for results that are expected soon. False for a member that lost its leader,
+    /// because its logged transactions may never commit.
+    pub fn is_busy(&self) -> bool {
+        let has_left = self.member.as_deref().is_some_and(|(_, driver)| driver.is_stopping());
+        let awaits_leader = has_left && (!self.clients.forwarded.is_empty() || self.clients.syncs.len() > 0);
+        self.can_resume_held() || if self.role.leads() { self.outstanding() > 0 } else { awaits_leader }
     }
 
-    /// Whether the log is temporarily unable to take writes.
-    fn lacks_room(&self) -> bool {
-        self.accepting && self.log.room() == LogRoom::Soon
+    /// Leaves the ensemble, and sends `End` to every frontend, the link and the log, after all other messages.
+    pub fn end(&mut self, now: Now) {
+        self.drive(now, |driver| driver.resign());
+        self.clients.frontends.post_to_all(|| ToFrontend::End);
+        self.member().iter().for_each(|member| member.link().post(ToLink::End));
+        self.dispatch(now);
+        self.db.log().post(ToLog::End);
+        self.db.log().dispatch();
     }
 
-    /// Whether writes must be rejected. A log on another executor may have become temporarily full since `must_wait`
-    /// was checked; the write is then ordered anyway and waits at the log.
-    fn refuses_writes(&self) -> bool {
-        !self.accepting || self.log.room() == LogRoom::Out
+    /// Whether all posted messages have been sent.
+    pub fn is_drained(&self) -> bool {
+        self.db.log().is_drained()
+            && self.clients.frontends.outlets().all(Outlet::is_drained)
+            && self.member().is_none_or(|member| member.link().is_drained())
     }
 
-    /// Whether the server may order a write of its own now. If not, it can retry later.
-    fn has_room(&self) -> bool {
-        self.accepting && self.leads() && !self.is_paused() && self.log.room() == LogRoom::Free
+    /// Returns the replica's role and the progress of its writes in one line, for the thread dump.
+    pub fn status_line(&self) -> String {
+        let role = self.member().map_or("alone", |member| member.peer().state_name());
+        let (txns, held, progress) = (self.outstanding(), self.clients.held.len(), self.db.progress());
+        format!("{role}, {txns} transactions in flight, {held} messages waiting for room in the log, {progress}")
     }
 
-    /// Returns a new session id. The top byte is this member's id, so members do not collide.
-    fn new_session_id(&mut self) -> SessionId {
-        let session = SessionId::new(self.next_session);
-        self.next_session = self.next_session.wrapping_add(1);
-        session
+    /// Runs `act` on the handler of requests, and then executes the resulting actions of Zab.
+    #[inline]
+    fn with_requests(&mut self, now: Now, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
+        let Replica { role, clients, db, controls, member, metrics, .. } = self;
+        let member = member.as_deref_mut().map(|(member, _)| member);
+        act(&mut Requests { role, clients, db, member, metrics, now }, controls);
+        self.drive(now, |driver| driver.run_actions());
     }
 
-    /// Whether `origin` does not own the session. A held request can outlive its connection's ownership.
-    fn is_not_owner(&self, session: SessionId, origin: ClientConn) -> bool {
-        self.owners.get(&session) != Some(&SessionOwner::Here(origin))
+    /// Runs `act` if this server orders writes.
+    fn lead(&mut self, now: Now, act: impl FnOnce(&mut Leading<'_>)) {
+        self.with_requests(now, |requests, _| _ = requests.leading().as_mut().map(act));
     }
-}
 
-/// The sender of a request being ordered, and where to reply.
-struct RequestSource<'a> {
-    reply_to: Option<ReplyTo>,
-    session: SessionId,
-    cxid: Xid,
-    identities: &'a [Identity],
-    frame: Option<&'a bytes::Bytes>,
-}
+    /// Runs `act` if this server is a member of an ensemble.
+    #[inline]
+    fn drive<R>(&mut self, now: Now, act: impl FnOnce(&mut Driver<'_>) -> R) -> Option<R> {
+        let Replica { role, clients, db, controls, member, metrics, .. } = self;
+        let (member, state) = member.as_deref_mut()?;
+        Some(act(&mut Driver { state, member, role, clients, db, controls, metrics, now }))
+    }
 
-impl RequestSource<'_> {
-    /// For a request that the server itself issues.
-    fn by_server(session: SessionId) -> RequestSource<'static> {
-        RequestSource { reply_to: None, session, cxid: Xid::new(0), identities: &[], frame: None }
+    /// Whether held requests wait only for their slice.
+    fn can_resume_held(&self) -> bool {
+        !self.clients.held.is_empty() && !self.role.must_hold(&self.db)
+    }
+
+    /// Handles one slice of the packets and one of the requests that had to wait.
+    fn resume_input(&mut self, now: Now) {
+        self.drive(now, |driver| driver.resume_deferred());
+        if self.can_resume_held() {
+            self.with_requests(now, |requests, _| requests.handle_held());
+            if self.clients.held.is_empty() && self.role.leads() {
+                self.drive(now, |driver| driver.resume_learners());
+            }
+        }
+    }
+
+    /// Announces one slice of the committed transactions. Returns whether work of any kind is left.
+    fn announce_committed(&mut self, now: Now) -> bool {
+        self.update_backpressure();
+        let Replica { role, clients, db, announcer, member, metrics, .. } = self;
+        let member = member.as_deref_mut().map(|(member, _)| member);
+        announcer.announce_slice(&mut Requests { role, clients, db, member, metrics, now });
+        self.drive(now, |driver| driver.begin_term_if_applied());
+        self.db.committed_txns().next().is_some()
+            || self.can_resume_held()
+            || (self.role.sequencer().is_some_and(Sequencer::has_expired)
+                && !self.role.is_paused()
+                && self.db.has_room())
+            || self.member().is_some_and(|member| member.connections.has_deferred())
+    }
+
+    /// Whether the log must catch up before more is read from clients.
+    fn is_behind(&self) -> bool {
+        self.db.is_behind() || !self.clients.held.is_empty()
+    }
+
+    /// Publishes whether the log is behind, and notifies the frontends when it has caught up.
+    fn update_backpressure(&self) {
+        let is_behind = self.is_behind();
+        if self.shared.log_is_behind() != is_behind {
+            self.shared.set_log_is_behind(is_behind);
+            if !is_behind {
+                self.clients.frontends.post_to_all(|| ToFrontend::LogCaughtUp);
+            }
+        }
+    }
+
+    /// Sends the replica's part of a status query to the frontend that started it, and asks every frontend for its own.
+    fn start_status_query(&mut self, query: StatusQueryId, command: FourLetterCommand, now: Now) {
+        let by_expiry = |sessions: &SessionTracker| {
+            let buckets = sessions.buckets().filter(|_| command == FourLetterCommand::Dump);
+            buckets.map(|(due, ids)| (due, ids.collect())).collect()
+        };
+        let ensemble = self.drive(now, |driver| driver.status(command));
+        let locals = self.clients.sessions.locals();
+        let locals = (locals.are_enabled() || self.role.is_read_only()).then(|| locals.tracker());
+        let status = RoleStatus::Replica(ReplicaStatus {
+            metrics: command.needs_metrics().then(|| self.metrics.clone()),
+            local_sessions: locals.map_or(0, SessionTracker::len),
+            outstanding: self.outstanding(),
+            has_room: self.db.log().room() != LogRoom::Out,
+            ensemble,
+            expiries: self.role.sequencer().map(Sequencer::tracker).map(by_expiry),
+            local_expiries: locals.map(by_expiry),
+        });
+        if command == FourLetterCommand::Srst {
+            self.metrics.reset();
+        }
+        self.clients.frontends.post_to_all(|| ToFrontend::QueryStatus(query, command));
+        self.clients.frontends.post(query.frontend, ToFrontend::Status(query, Box::new(status)));
     }
 }
 

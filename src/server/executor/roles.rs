@@ -17,11 +17,11 @@ use runtime::blocking::ThreadPool;
 use runtime::clock::Now;
 use runtime::notify::Notify;
 use runtime::sleep;
-use tree::session::SessionTracker;
 use tree::tree::Tree;
 use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
+use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
 use super::wiring::{FrontendEnds, RecoveredData, ReplicaEnds};
@@ -34,9 +34,8 @@ use crate::frontend::settings::FrontendSettings;
 use crate::frontend::{Frontend, saturation};
 use crate::link::messages::ToLink;
 use crate::mailbox::{Inlet, Outlet};
-use crate::replica::housekeeping::Housekeeping;
 use crate::replica::log_port::LogPort;
-use crate::replica::member::MemberParts;
+use crate::replica::member::{Member, MemberParts};
 use crate::replica::{Replica, ReplicaParts};
 
 /// The id that a standalone server puts into its sessions' top byte, as ZooKeeper's does.
@@ -76,7 +75,6 @@ impl<H: Host> ExecutorState<H> {
                 force_sync: settings.config.local.storage.force_sync,
                 // An eighth of a segment. The log itself buffers up to half a segment.
                 behind_bytes: u64::from(settings.config.local.storage.segment_size_kib) * 1024 / 8,
-                sessions: SessionTracker::new(settings.tick_time_ms),
                 first_session: self.first_session(now),
                 tick_ms: settings.tick_time_ms,
                 snapshot_dir,
@@ -98,22 +96,14 @@ impl<H: Host> ExecutorState<H> {
         let roles = Roles::start(frontend, replica, self.links.clone(), mailbox_room);
         self.roles = Some(Rc::clone(&roles));
         if orders {
-            let (status_queries, reloads) = (self.context.backups.snapshots.clone(), self.context.reloads.clone());
-            Housekeeping::<H>::start(
-                &roles,
-                settings,
-                cost.records,
-                status_queries,
-                reloads,
-                self.context.stop.clone(),
-            );
+            Housekeeping::<H>::start(&roles, &self.context, cost.records);
             runtime::spawn(barrier::serve(Rc::clone(&roles), self.context.backups.barriers.clone())).detach();
         }
         if let Some((number, hand_over, take_over)) = sockets {
             self.start_serving(&roles, number, hand_over, take_over).await?;
         }
         if orders {
-            roles.with_replica(Now::read(), |replica| replica.open_member_ports());
+            roles.with_replica(Now::read(), |replica| replica.member().map(Member::open_ports));
         }
         Ok(())
     }

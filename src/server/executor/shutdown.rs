@@ -16,7 +16,6 @@ use runtime::{sleep, timeout};
 use super::turn::Roles;
 use super::{ExecutorState, LogRole};
 use crate::link::links::{FINISH_MAX, Links};
-use crate::replica::Replica;
 
 /// How long the other executors wait for the replica's `End`, in addition to the replica's own shutdown timeout.
 const END_MARGIN: Duration = Duration::from_secs(2);
@@ -70,16 +69,12 @@ impl<H: Host> ExecutorState<H> {
         }
         let now = Now::read();
         roles.with_replica(now, |replica| replica.stop_accepting(now));
-        let is_busy = |replica: &Replica| replica.can_resume_held() || replica.awaits_commits();
-        while is_busy(&roles.replica()) && runtime::now() < deadline {
+        while roles.replica().is_busy() && runtime::now() < deadline {
             self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;
         }
         let now = Now::read();
-        roles.with_replica(now, |replica| {
-            replica.resign(now);
-            replica.end(now);
-        });
+        roles.with_replica(now, |replica| replica.end(now));
         while !roles.replica().is_drained() && runtime::now() < deadline + END_MARGIN {
             self.check_fatal()?;
             sleep(DRAIN_PAUSE).await;

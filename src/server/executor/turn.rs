@@ -219,7 +219,7 @@ impl Roles {
         let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else { return false };
         let applied = self.frontend().take(messages, now);
         if let (Some(upto), Some(replica)) = (applied, &self.replica) {
-            replica.borrow_mut().on_applied(upto);
+            replica.borrow_mut().on_applied(upto, now);
         }
         true
     }
@@ -238,7 +238,7 @@ impl Roles {
         let mut yielded_at = Duration::ZERO;
         while let Some(messages) = inlet.receive().await {
             let now = Now::read();
-            self.turn(Cause::Members, now, || self.replica().receive_from_link(messages.into_iter(), now));
+            self.turn(Cause::Members, now, || self.replica().on_link(messages.into_iter(), now));
             self.announce(Replica::announce_without_expiry);
             self.yield_if_due(&mut yielded_at).await;
         }
@@ -246,7 +246,7 @@ impl Roles {
 
     /// Runs the member's timers.
     async fn tick_member(self: Rc<Self>) {
-        let alarm = Rc::clone(&self.replica().alarm);
+        let alarm = Rc::clone(&self.replica().member().expect("only a member has a link").alarm);
         loop {
             let pause = self.replica().time_to_next_tick(Now::read());
             future::or(sleep(pause), alarm.wait()).await;
@@ -259,7 +259,7 @@ impl Roles {
     /// Works off the replica's backlog, with one turn after each poll for events. The tasks that receive messages and
     /// run timers leave this to it, because heartbeats would wait for them.
     async fn work_off_backlog(self: Rc<Self>) {
-        let work = Rc::clone(&self.replica().unsynced_work);
+        let work = Rc::clone(self.replica().backlog());
         loop {
             work.wait().await;
             if self.has_backlog.get() {
@@ -275,7 +275,7 @@ impl Roles {
         let now = Now::read();
         self.has_backlog.set(self.turn(Cause::Commits, now, || slice(&mut self.replica(), now)));
         if self.has_backlog.get() {
-            self.replica().unsynced_work.notify();
+            self.replica().backlog().notify();
         }
     }
 

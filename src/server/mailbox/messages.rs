@@ -136,6 +136,24 @@ pub struct Write {
     pub received: Instant,
 }
 
+/// A handshake that presents an existing session.
+#[derive(Debug)]
+pub struct Resume {
+    /// The new connection.
+    pub origin: ClientConn,
+    /// The session.
+    pub session: SessionId,
+    /// Negotiated timeout.
+    pub timeout_ms: i32,
+    /// The last transaction that the client has seen.
+    pub seen: Zxid,
+    /// Whether the client sent the session's correct password.
+    pub is_password_right: bool,
+    /// Set if a proxy moves the session: the last zxid on its connection. The move is refused if the client has
+    /// resumed the session since.
+    pub moved_after: Option<Zxid>,
+}
+
 /// An operator's control request, from a client that has the permission for it.
 #[derive(Debug)]
 pub struct ControlCall {
@@ -164,21 +182,7 @@ pub enum ToReplica {
         seen: Zxid,
     },
     /// Resume an existing session on a new connection. Answered with `SessionGranted` or a rejection.
-    Resume {
-        /// The new connection.
-        origin: ClientConn,
-        /// The session.
-        session: SessionId,
-        /// Negotiated timeout.
-        timeout_ms: i32,
-        /// The last transaction that the client has seen.
-        seen: Zxid,
-        /// Whether the client sent the session's correct password.
-        is_password_right: bool,
-        /// Set if a proxy moves the session: the last zxid on its connection. The move is refused if the client has
-        /// resumed the session since.
-        moved_after: Option<Zxid>,
-    },
+    Resume(Resume),
     /// The client closes its session. Answered with `Committed` or `Refused`.
     Close {
         /// The request to answer.

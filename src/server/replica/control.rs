@@ -1,21 +1,26 @@
 //! Routes the operators' control requests to the member that must handle them, and closes sessions on request.
 //!
-//! The client's member chooses that member and waits for its reply. `member/relay.rs` carries both between members, and
-//! `member/transfer.rs` moves leadership. A frontend reports the status (`serve/dispatch/control.rs`).
+//! The client's member chooses that member and waits for its reply. A learner sends an envelope to its leader, which handles
+//! it or passes it to another learner without keeping any state. A request that cannot travel further is refused with the
+//! reason, and a reply is dropped. A frontend reports the status (`frontend/control.rs`).
 //!
 //! Invariant: every request gets exactly one reply, at the latest after [`REPLY_TIMEOUT_MS`]. A request is never repeated.
-//! Every member that a change passes through checks the client's permission.
+//! Every member that a change passes through checks the client's permission. An envelope is sent only to a member that has
+//! announced the capability, because any other would disconnect.
 
-use ids::{Millis, SessionId};
-use proto::jute::encode;
+mod transfer;
+
+use codec::quorum::PeerPacket;
+use ids::{Millis, SessionId, Sid};
+use proto::quorum::payload::Capabilities;
 use proto::record::{ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
-use runtime::clock::Now;
 use runtime::work;
 use security::control::is_allowed;
 use tree::acl::perms;
-use tree::session::SessionState;
 
-use super::Replica;
+use super::frontends::Frontends;
+use super::member::Member;
+use super::requests::Requests;
 use crate::mailbox::messages::{ControlCall, ToFrontend};
 
 /// How long a member waits for another member's reply, in ms.
@@ -25,87 +30,45 @@ const STATUS_REQUESTS_MAX: usize = 16;
 
 /// The unanswered control requests of this member's clients. There is at most one per connection.
 #[derive(Debug, Default)]
-pub(super) struct PendingControls {
+pub struct Controls {
     last_number: i64,
     /// Each request's number and deadline, oldest first.
     waiting: Vec<(i64, Millis, Box<ControlCall>)>,
 }
 
-impl Replica {
+impl Controls {
     /// Handles the control request of a client of this server.
-    pub(super) fn on_control(&mut self, call: Box<ControlCall>, now: Now) {
-        let to = match self.control_destination(&call.request) {
+    pub fn start(&mut self, requests: &mut Requests<'_>, call: Box<ControlCall>) {
+        let (from, frontends, now) = (own_id(requests), &requests.clients.frontends, requests.now);
+        let to = match self.destination(requests, &call.request) {
             Ok(to) => to,
-            Err(reason) => return self.reply_to_control(call, ControlReply::Refused { reason }),
+            Err(reason) => return reply_to_client(frontends, call, ControlReply::Refused { reason }),
         };
-        // Starting from the clock keeps a reply to an earlier process from matching a request of this one.
-        let number = now.wall.to_i64().max(self.controls.last_number + 1);
         let message = ControlMessage::Request { request: call.request.clone(), caller: call.caller.clone() };
         // Another member would close the link on a packet that is too large.
-        if to != self.own_id() && encode(&message).len() > call.list_len_max as usize {
+        if to != from && proto::jute::encode(&message).len() > call.list_len_max as usize {
             let reason = "the request is too large for another member; pass fewer credentials".to_owned();
-            return self.reply_to_control(call, ControlReply::Refused { reason });
+            return reply_to_client(frontends, call, ControlReply::Refused { reason });
         }
-        let envelope = ControlEnvelope { from: self.own_id(), to, number, list_len_max: call.list_len_max, message };
-        self.controls.last_number = number;
-        self.controls.waiting.push((number, now.monotonic.plus(REPLY_TIMEOUT_MS), call));
-        self.route_control(envelope, now);
+        // Starting from the clock keeps a reply to an earlier process from matching a request of this one.
+        self.last_number = now.wall.to_i64().max(self.last_number + 1);
+        let envelope = ControlEnvelope { from, to, number: self.last_number, list_len_max: call.list_len_max, message };
+        self.waiting.push((self.last_number, now.monotonic.plus(REPLY_TIMEOUT_MS), call));
+        self.route(requests, envelope);
     }
 
     /// Handles an envelope for this member, or passes it on.
-    pub(super) fn route_control(&mut self, envelope: ControlEnvelope, now: Now) {
-        if let Err(reason) = self.check_permission(&envelope.message) {
-            return self.answer_control(&envelope, Err(reason), now);
+    pub fn route(&mut self, requests: &mut Requests<'_>, envelope: ControlEnvelope) {
+        if let Err(reason) = self.try_route(requests, &envelope)
+            && let ControlMessage::Request { .. } = envelope.message
+        {
+            self.route(requests, envelope.answer(ControlReply::Refused { reason }));
         }
-        if envelope.to != self.own_id() {
-            return self.relay_control(envelope, now);
-        }
-        match envelope.message {
-            ControlMessage::Request { request: ControlRequest::Status { .. }, .. } => {
-                self.post_to_frontend(0, ToFrontend::Describe(Box::new(envelope)));
-            }
-            ControlMessage::Request {
-                request: ControlRequest::TransferLeader { successor, ref draining, ref unchecked, is_dry_run },
-                ..
-            } => {
-                let plan = self.plan_transfer(successor, draining, unchecked);
-                // The reply must leave before the handover closes the links.
-                self.answer_control(&envelope, plan.clone(), now);
-                if let (Ok(ControlReply::TransferLeader { leader, successor, .. }), false) = (plan, is_dry_run)
-                    && successor != leader
-                {
-                    self.log_execution(&envelope);
-                    self.transfer_leadership(successor, now);
-                }
-            }
-            ControlMessage::Request { request: ControlRequest::CloseSession { session, is_dry_run }, .. } => {
-                let closed = self.close_on_request(&envelope, SessionId::new(session), is_dry_run, now);
-                self.answer_control(&envelope, closed, now);
-            }
-            ControlMessage::Reply { reply } => {
-                // The request may have timed out.
-                if let Some(at) = self.controls.waiting.iter().position(|(number, ..)| *number == envelope.number) {
-                    let (.., call) = self.controls.waiting.remove(at);
-                    self.reply_to_control(call, reply);
-                }
-            }
-        }
-    }
-
-    /// Sends the result of a request, or the reason for its refusal, to the client's member.
-    pub(super) fn answer_control(
-        &mut self,
-        envelope: &ControlEnvelope,
-        result: Result<ControlReply, String>,
-        now: Now,
-    ) {
-        self.route_control(envelope.answer(result.unwrap_or_else(|reason| ControlReply::Refused { reason })), now);
     }
 
     /// Fails the requests that another member has not answered in time.
-    pub(super) fn expire_controls(&mut self, now: Now) {
-        while self.controls.waiting.first().is_some_and(|(_, deadline, _)| *deadline <= now.monotonic) {
-            let (.., call) = self.controls.waiting.remove(0);
+    pub fn expire(&mut self, frontends: &Frontends, now: Millis) {
+        for (.., call) in self.waiting.extract_if(.., |(_, deadline, _)| *deadline <= now) {
             let reason = format!("the member did not reply within {} s", REPLY_TIMEOUT_MS / 1000);
             let reply = match call.request {
                 ControlRequest::Status { .. } => ControlReply::Refused { reason },
@@ -113,105 +76,165 @@ impl Replica {
                     reason: reason + ", but may still execute the request; check the result before you retry",
                 },
             };
-            self.reply_to_control(call, reply);
+            reply_to_client(frontends, call, reply);
         }
     }
 
-    /// Returns this server's id in control requests.
-    pub(super) fn own_id(&self) -> i64 {
-        self.member().map_or(NO_MEMBER, |member| member.peer().me().to_u64().cast_signed())
-    }
-
-    fn reply_to_control(&self, call: Box<ControlCall>, reply: ControlReply) {
-        self.post_to_frontend(call.reply_to.origin.frontend, ToFrontend::Controlled(call, Box::new(reply)));
-    }
-
-    /// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
-    fn check_permission(&self, message: &ControlMessage) -> Result<(), String> {
-        let ControlMessage::Request { request, caller } = message else { return Ok(()) };
-        if matches!(request, ControlRequest::Status { .. })
-            || is_allowed(caller, perms::WRITE, &self.tree.borrow(), &self.settings.schemes)
-        {
-            return Ok(());
+    /// Returns the reason for a refusal as the error.
+    fn try_route(&mut self, requests: &mut Requests<'_>, envelope: &ControlEnvelope) -> Result<(), String> {
+        check_permission(requests, &envelope.message)?;
+        if envelope.to != own_id(requests) {
+            return relay(requests.member.as_mut().expect("only a member knows others"), envelope);
         }
-        Err(format!(
-            "no permission to write /zookeeper/config at member {}; give credentials with --auth",
-            self.own_id()
-        ))
-    }
-
-    /// Logs the user of a change that another member has sent, because the reply may never reach that member.
-    fn log_execution(&self, envelope: &ControlEnvelope) {
-        if let ControlMessage::Request { request, caller } = &envelope.message
-            && envelope.from != self.own_id()
-        {
-            self.post_to_frontend(0, ToFrontend::Executing(Box::new((request.clone(), caller.clone()))));
+        let request = match &envelope.message {
+            ControlMessage::Request { request, .. } => request,
+            ControlMessage::Reply { reply } => {
+                // The request may have timed out.
+                for (.., call) in self.waiting.extract_if(.., |(number, ..)| *number == envelope.number) {
+                    reply_to_client(&requests.clients.frontends, call, reply.clone());
+                }
+                return Ok(());
+            }
+        };
+        match *request {
+            ControlRequest::Status { .. } => {
+                requests.clients.frontends.post(0, ToFrontend::Describe(Box::new(envelope.clone())))
+            }
+            ControlRequest::TransferLeader { successor, ref draining, ref unchecked, is_dry_run } => {
+                let member = requests.member.as_ref().expect("a standalone server refuses this request");
+                let plan = transfer::plan(member, requests.role, successor, draining, unchecked)?;
+                // The reply must leave before the handover closes the links.
+                self.route(requests, envelope.answer(plan.clone()));
+                if let (ControlReply::TransferLeader { leader, successor, .. }, false) = (plan, is_dry_run)
+                    && successor != leader
+                {
+                    log_execution(requests, envelope);
+                    transfer::start(requests.member.as_mut().expect("it leads"), successor, requests.now);
+                }
+            }
+            ControlRequest::CloseSession { session, is_dry_run } => {
+                let reply = close_session(requests, envelope, SessionId::new(session), is_dry_run)?;
+                self.route(requests, envelope.answer(reply));
+            }
         }
+        Ok(())
     }
 
     /// Returns the member that must handle a request.
-    fn control_destination(&self, request: &ControlRequest) -> Result<i64, String> {
-        match *request {
-            ControlRequest::Status { .. } if self.controls.waiting.len() >= STATUS_REQUESTS_MAX => {
+    fn destination(&self, requests: &Requests<'_>, request: &ControlRequest) -> Result<i64, String> {
+        let own = own_id(requests);
+        match (request, &requests.member) {
+            (ControlRequest::Status { .. }, _) if self.waiting.len() >= STATUS_REQUESTS_MAX => {
                 Err("too many status requests are in progress; try again".to_owned())
             }
-            ControlRequest::Status { member: NO_MEMBER, .. } | ControlRequest::CloseSession { .. }
-                if self.member.is_none() =>
-            {
-                Ok(NO_MEMBER)
+            (ControlRequest::Status { member: NO_MEMBER, .. }, _) | (ControlRequest::CloseSession { .. }, None) => {
+                Ok(own)
             }
-            _ if self.member.is_none() => Err("the server is standalone, not part of an ensemble".to_owned()),
-            ControlRequest::Status { member, .. } => Ok(if member == NO_MEMBER { self.own_id() } else { member }),
-            ControlRequest::TransferLeader { successor, .. } => {
-                // Any member can confirm that the leader stays, which also works under a ZooKeeper leader.
-                self.leader_id().map(|leader| if leader == successor { self.own_id() } else { leader })
+            (_, None) => Err("the server is standalone, not part of an ensemble".to_owned()),
+            (ControlRequest::Status { member, .. }, _) => Ok(*member),
+            // Any member can confirm that the leader stays, which also works under a ZooKeeper leader.
+            (ControlRequest::TransferLeader { successor, .. }, Some(member)) => {
+                leader_id(member).map(|leader| if leader == *successor { own } else { leader })
             }
-            ControlRequest::CloseSession { session, .. } => self.closing_member(SessionId::new(session)),
+            (&ControlRequest::CloseSession { session: id, .. }, Some(member)) => {
+                let session = SessionId::new(id);
+                if requests.db.tree().borrow().has_session(session) {
+                    return if requests.role.follows_zookeeper() { Ok(own) } else { leader_id(member) };
+                }
+                // A local session is known only to the member that created it, whose id is the top byte of the session's.
+                let may_be_local = requests.clients.sessions.locals().may_be_elsewhere(session, member.me());
+                let creator = member.config().members().keys().find(|sid| sid.to_u64() as u8 == id.to_be_bytes()[0]);
+                Ok(creator.filter(|_| may_be_local).map_or(own, |sid| wire_id(*sid)))
+            }
         }
     }
+}
 
-    /// Ends a session as if it had expired, and lists its ephemeral znodes.
-    fn close_on_request(
-        &mut self,
-        envelope: &ControlEnvelope,
-        session: SessionId,
-        is_dry_run: bool,
-        now: Now,
-    ) -> Result<ControlReply, String> {
-        let is_local = self.is_local(session);
-        if !is_local {
-            self.check_global_close(session)?;
-        }
-        let tree = self.tree.borrow();
-        let ephemeral_count = tree.ephemerals_of(session, "").count();
-        let ephemerals = envelope.fit(tree.ephemerals_of(session, "")).collect();
-        drop(tree);
-        work::charge(ephemeral_count as u64);
-        if !is_dry_run {
-            tracing::info!(%session, "closing a session on request");
-            self.log_execution(envelope);
-            if is_local {
-                self.end_local(session);
-            } else if !self.leads() {
-                self.forward_close(session);
-            } else if self.sessions.state(session) == SessionState::Open {
-                self.sessions.set_closing(session);
-                self.end_sessions(vec![session], now);
-            }
-        }
-        Ok(ControlReply::CloseSession { ephemeral_count: ephemeral_count as i64, ephemerals })
-    }
+/// Returns a member's id in control requests.
+pub fn wire_id(sid: Sid) -> i64 {
+    sid.to_u64().cast_signed()
+}
 
-    fn check_global_close(&self, session: SessionId) -> Result<(), String> {
-        let reason = if !self.tree.borrow().has_session(session) {
-            "there is no such session; it may have expired"
-        } else if self.leads() && self.refuses_writes() {
-            "the leader is stopping, or its disk is full"
-        } else if self.is_paused() || !(self.leads() || self.follows_zookeeper()) {
-            "the leader or the session is changing; try again"
-        } else {
-            return Ok(());
-        };
-        Err(reason.to_owned())
+fn own_id(requests: &Requests<'_>) -> i64 {
+    requests.member.as_ref().map_or(NO_MEMBER, |member| wire_id(member.me()))
+}
+
+fn leader_id(member: &Member) -> Result<i64, String> {
+    Ok(wire_id(member.peer().leader().ok_or("this member has no leader; try again after the election")?))
+}
+
+fn reply_to_client(frontends: &Frontends, call: Box<ControlCall>, reply: ControlReply) {
+    frontends.post(call.reply_to.origin.frontend, ToFrontend::Controlled(call, Box::new(reply)));
+}
+
+/// Checks the permission for a change. The client's member may have an outdated ACL, or `skipACL=yes`.
+fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result<(), String> {
+    let ControlMessage::Request { request, caller } = message else { return Ok(()) };
+    let (tree, schemes, id) = (requests.db.tree().borrow(), &requests.db.settings().schemes, own_id(requests));
+    if matches!(request, ControlRequest::Status { .. }) || is_allowed(caller, perms::WRITE, &tree, schemes) {
+        return Ok(());
     }
+    Err(format!("no permission to write /zookeeper/config at member {id}; give credentials with --auth"))
+}
+
+/// Logs the user of a change that another member has sent, because the reply may never reach that member.
+fn log_execution(requests: &Requests<'_>, envelope: &ControlEnvelope) {
+    if let ControlMessage::Request { request, caller } = &envelope.message
+        && envelope.from != own_id(requests)
+    {
+        requests.clients.frontends.post(0, ToFrontend::Executing(Box::new((request.clone(), caller.clone()))));
+    }
+}
+
+/// Sends an envelope towards another member.
+fn relay(member: &mut Member, envelope: &ControlEnvelope) -> Result<(), String> {
+    let (leader, id) = (leader_id(member)?, envelope.to.cast_unsigned());
+    let learner = member.peer().handlers().find(|(_, learner)| learner.sid.to_u64() == id);
+    let (link, is_ringkeeper) = match (member.leader_link(), learner) {
+        (Some(link), _) => (link, member.is_leader_ringkeeper),
+        (None, Some((link, learner))) if learner.is_serving => (link, learner.is_ringkeeper),
+        (None, Some(_)) => return Err(format!("member {id} is catching up with the leader")),
+        (None, None) => return Err(format!("member {id} is down")),
+    };
+    if member.connections.supports(link, Capabilities::RELAYS_CONTROL) {
+        member.connections.send(link, &PeerPacket::Control(Box::new(envelope.clone())));
+        return Ok(());
+    }
+    let program = if is_ringkeeper { "an older version of Ringkeeper" } else { "ZooKeeper" };
+    Err(if leader == wire_id(member.me()) {
+        format!("member {id} runs {program}, which does not support this request")
+    } else if leader == envelope.to {
+        format!("the leader, member {id}, runs {program}, which does not support this request")
+    } else {
+        format!("the leader runs {program}, which cannot relay this request; pass member {id} with --server")
+    })
+}
+
+/// Ends a session as if it had expired, and lists its ephemeral znodes.
+fn close_session(
+    requests: &mut Requests<'_>,
+    envelope: &ControlEnvelope,
+    session: SessionId,
+    is_dry_run: bool,
+) -> Result<ControlReply, String> {
+    let (tree, role) = (requests.db.tree().borrow(), &requests.role);
+    if !requests.clients.sessions.is_local(session) {
+        if !tree.has_session(session) {
+            return Err("there is no such session; it may have expired".to_owned());
+        } else if role.leads() && requests.db.refuses_writes() {
+            return Err("the leader is stopping, or its disk is full".to_owned());
+        } else if role.is_paused() || !(role.leads() || role.follows_zookeeper()) {
+            return Err("the leader or the session is changing; try again".to_owned());
+        }
+    }
+    let ephemeral_count = tree.ephemerals_of(session, "").count();
+    let ephemerals = envelope.fit(tree.ephemerals_of(session, "")).collect();
+    drop(tree);
+    work::charge(ephemeral_count as u64);
+    if !is_dry_run {
+        tracing::info!(%session, "closing a session on request");
+        log_execution(requests, envelope);
+        requests.end_session(session);
+    }
+    Ok(ControlReply::CloseSession { ephemeral_count: ephemeral_count as i64, ephemerals })
 }

@@ -1,226 +1,223 @@
-//! The session lifecycle: creating, resuming, renewing, closing and expiring sessions.
+//! Decides which connection owns each session.
 //!
-//! Invariant: one connection owns a session. A connection that presents the session's id and password becomes the
-//! owner, and the previous one is closed. A session that is closing can be neither used nor resumed. A client
-//! that has seen a lost write cannot resume its session, because it may rely on that write, for example to hold a lock.
+//! Invariant: a session has at most one owner. A local connection that loses its session to another is closed, and a
+//! handshake is completed only while its connection is the owner. Only a leader knows owners on other members.
 
-use ids::{Epoch, SessionId, Xid, Zxid};
-use metrics::Counter;
-use runtime::clock::Now;
-use runtime::work::{self, Slice};
-use tree::request::Request;
-use tree::session::SessionState;
+pub mod local;
+pub mod pending;
 
-use super::member::fence::ResumeReply;
-use super::{Replica, RequestSource, Resumption, SessionOwner};
-use crate::mailbox::messages::{ClientConn, ReplyTo, ToFrontend};
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
 
-/// The units of work for closing a session without ephemerals, most of it for the log message.
-const CLOSE_UNITS: u64 = 4;
+use ids::{Millis, SessionId, Zxid};
+use tree::session::{SessionState, SessionTracker};
+use zab::message::LinkId;
 
-impl Replica {
-    /// Starts a session. It exists when its transaction is committed.
-    pub(super) fn open(&mut self, reply_to: ReplyTo, timeout_ms: i32, seen: Zxid, now: Now) {
-        let ReplyTo { origin, .. } = reply_to;
-        if self.is_ahead(seen) {
-            return self.post_to_frontend(origin.frontend, ToFrontend::Ahead { conn: origin.conn, seen });
-        }
-        if self.reject_if_unavailable(reply_to) {
-            return;
-        }
-        let session = self.new_session_id();
-        self.sessions.track(session, timeout_ms, now.monotonic);
-        self.owners.insert(session, SessionOwner::Here(origin));
-        let order = RequestSource { reply_to: Some(reply_to), ..RequestSource::by_server(session) };
-        self.order(&Request::CreateSession { timeout_ms }, &order, now);
+use super::frontends::Frontends;
+use crate::mailbox::messages::{ClientConn, ToFrontend};
+use crate::monitor;
+use local::LocalSessionSet;
+
+/// The owner of a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Owner {
+    /// A client connection on this server.
+    Here(ClientConn),
+    /// A learner of this leader, identified by its link.
+    There(LinkId),
+}
+
+/// The owners of sessions, and what a learner reports about its own to the leader.
+pub struct Sessions {
+    frontends: Rc<Frontends>,
+    owners: HashMap<SessionId, Owner>,
+    /// Handshakes that complete once the given zxid is announced, in that order.
+    handshakes: VecDeque<(Zxid, SessionId, ClientConn)>,
+    next_id: i64,
+    locals: LocalSessionSet,
+    /// The timeouts, in ms, of the sessions whose activity this member reports to its leader.
+    reported: HashMap<SessionId, i32>,
+    /// Those that were active since the last report.
+    touched: HashMap<SessionId, i32>,
+}
+
+impl Sessions {
+    pub fn new(frontends: Rc<Frontends>, first: SessionId, locals: LocalSessionSet) -> Sessions {
+        let (owners, handshakes, reported, touched) = Default::default();
+        Sessions { frontends, owners, handshakes, next_id: first.to_i64(), locals, reported, touched }
     }
 
-    /// Makes `origin` the owner of an open session, with a new timeout.
-    pub(super) fn attach(
-        &mut self,
-        origin: ClientConn,
-        resumption: Resumption,
-        is_password_right: bool,
-        seen: Zxid,
-        now: Now,
-    ) {
-        let ClientConn { frontend, conn } = origin;
-        let session = resumption.session;
-        if self.is_ahead(seen) {
-            return self.post_to_frontend(frontend, ToFrontend::Ahead { conn, seen });
-        }
-        if !is_password_right
-            || self.is_superseded(resumption)
-            || !self.tracker_of(session).renew(session, resumption.timeout_ms, now.monotonic)
-        {
-            return self.post_to_frontend(frontend, ToFrontend::Unknown { conn, session });
-        }
-        self.move_session(resumption, SessionOwner::Here(origin), now);
-        match self.last_outstanding_write(session) {
-            Some(zxid) => self.attach_after(Some(zxid), session, origin),
-            None => self.reply_after_fences(session, ResumeReply::SessionGranted(origin)),
-        }
+    /// Returns the number of sessions that have an owner.
+    pub fn len(&self) -> usize {
+        self.owners.len()
     }
 
-    /// Returns the zxid of a session's last write that a standalone server has not announced yet.
-    ///
-    /// A client that reconnects and syncs must see all writes of its previous connection that will ever be applied. In an
-    /// ensemble, a sync waits for them. A standalone server answers a sync immediately, so the handshake waits instead.
-    fn last_outstanding_write(&self, session: SessionId) -> Option<Zxid> {
-        if self.member.is_some() {
-            return None;
-        }
-        self.outstanding.iter().rev().find(|next| next.txn.session == session).map(|last| last.txn.zxid)
+    pub fn owner(&self, session: SessionId) -> Option<Owner> {
+        self.owners.get(&session).copied()
     }
 
-    /// Completes a handshake once the transaction with `zxid`, if any, has been announced. An earlier connection that still
-    /// waits for the same session has been closed.
-    pub(super) fn attach_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
-        self.attaching.retain(|(_, waiting, _)| *waiting != session);
-        match zxid {
-            Some(zxid) => self.attaching.push((zxid, session, origin)),
-            None => self.post_to_frontend(origin.frontend, ToFrontend::SessionGranted { conn: origin.conn, session }),
-        }
+    /// Whether `origin` owns the session. A held request can outlive its connection's ownership.
+    pub fn is_owner(&self, session: SessionId, origin: ClientConn) -> bool {
+        self.owner(session) == Some(Owner::Here(origin))
     }
 
-    /// Completes the handshakes whose transaction has been announced.
-    pub(super) fn complete_due_attaches(&mut self) {
-        let announced = self.announced;
-        let due: Vec<_> = self.attaching.extract_if(.., |(zxid, ..)| *zxid <= announced).collect();
-        for (_, session, ClientConn { frontend, conn }) in due {
-            self.post_to_frontend(frontend, ToFrontend::SessionGranted { conn, session });
-        }
+    /// Returns a new session id, which `origin` owns. The top byte is this member's id, so members do not collide.
+    pub fn create(&mut self, origin: ClientConn) -> SessionId {
+        let session = SessionId::new(self.next_id);
+        self.next_id = self.next_id.wrapping_add(1);
+        self.transfer(session, Owner::Here(origin));
+        session
     }
 
-    /// Changes the owner of a session, and notifies the previous owner.
-    pub(super) fn change_owner(&mut self, session: SessionId, holder: SessionOwner) {
-        match self.owners.insert(session, holder).filter(|previous| *previous != holder) {
-            Some(SessionOwner::Here(ClientConn { frontend, conn })) => {
-                self.post_to_frontend(frontend, ToFrontend::Disconnect(conn))
+    /// Gives a session to `owner`, and returns the previous one. If that is another learner, the caller must dismiss it.
+    pub fn transfer(&mut self, session: SessionId, owner: Owner) -> Option<Owner> {
+        let previous = self.owners.insert(session, owner);
+        if let Some(Owner::Here(origin)) = previous.filter(|previous| *previous != owner) {
+            self.frontends.disconnect(origin);
+        }
+        previous
+    }
+
+    /// Returns whether the learner on `link` owns the session. It becomes the owner if there is none in this term yet.
+    pub fn claim(&mut self, session: SessionId, link: LinkId) -> bool {
+        *self.owners.entry(session).or_insert(Owner::There(link)) == Owner::There(link)
+    }
+
+    /// Completes a handshake once the transaction with `zxid`, if any, has been announced.
+    pub fn grant_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
+        assert!(self.is_owner(session, origin), "a session is granted only to its owner");
+        let Some(zxid) = zxid else {
+            return self.frontends.post(origin.frontend, ToFrontend::SessionGranted { conn: origin.conn, session });
+        };
+        // Clients may reconnect any number of times while the disk is stalled.
+        if self.handshakes.len() > 2 * self.owners.len() {
+            self.handshakes.retain(|(_, session, origin)| self.owners.get(session) == Some(&Owner::Here(*origin)));
+        }
+        let at = self.handshakes.partition_point(|(other, ..)| *other <= zxid);
+        self.handshakes.insert(at, (zxid, session, origin));
+    }
+
+    /// Completes the handshakes that wait for the transactions up to `announced`.
+    #[inline]
+    pub fn on_announced(&mut self, announced: Zxid) {
+        while let Some((_, session, origin)) = self.handshakes.pop_front_if(|(zxid, ..)| *zxid <= announced) {
+            match self.is_owner(session, origin) {
+                true => self.grant_after(None, session, origin),
+                false => self.frontends.disconnect(origin),
             }
-            Some(SessionOwner::There(link)) => self.dismiss(link, session),
-            None => {}
         }
     }
 
-    /// Whether the client has seen a later zxid than this server has. It must then connect to another server.
-    pub(super) fn is_ahead(&self, seen: Zxid) -> bool {
-        seen.to_wire() > self.announced.max(self.applied_epoch_start()).to_wire()
-    }
-
-    /// Whether a client has seen a zxid that this server's history has passed over.
-    pub(super) fn is_lost(&self, seen: Zxid) -> bool {
-        let current = self.member.as_ref().map_or(Epoch::default(), |member| member.peer().epochs().current);
-        self.is_serving() && self.tree.borrow().has_lost(seen, current)
-    }
-
-    /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does not
-    /// close it, the session times out, because its client has given it up.
-    pub(super) fn expire_after_loss(&mut self, origin: ClientConn, session: SessionId, seen: Zxid, now: Now) {
-        self.post_to_frontend(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
-        if !self.tree.borrow().has_session(session) {
-            return;
-        }
-        tracing::warn!(%session, %seen, "expiring a session whose client has seen a write that is lost");
-        if !self.leads() {
-            self.forward_close(session);
-        } else if self.sessions.state(session) == SessionState::Open {
-            self.sessions.set_closing(session);
-            self.end_sessions(vec![session], now);
+    /// Handles a closed connection. Its session stays open, and another local connection may own it by now.
+    pub fn release(&mut self, session: SessionId, origin: ClientConn) {
+        if self.is_owner(session, origin) {
+            self.remove(session);
         }
     }
 
-    /// Returns the first zxid of the current epoch if all earlier transactions are applied here, and zero otherwise.
-    ///
-    /// No transaction has this zxid. But a Java leader reports it to clients until the first write, and they present it
-    /// to the next server they connect to.
-    fn applied_epoch_start(&self) -> Zxid {
-        let Some(member) = &self.member else { return Zxid::ZERO };
-        // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
-        // them, but one without a leader may not have.
-        if self.is_serving() || self.outstanding.is_empty() {
-            Zxid::new(member.peer().epochs().current, 0)
-        } else {
-            Zxid::ZERO
+    /// Forgets all owners, because all connections are being closed.
+    pub fn release_all(&mut self) {
+        (self.owners, self.handshakes) = Default::default();
+        self.stop_reporting();
+    }
+
+    /// Closes the local connection that owns `session`. Its requests that are not ordered or forwarded yet are rejected.
+    pub fn evict(&mut self, session: SessionId) {
+        if let Some(Owner::Here(origin)) = self.remove(session) {
+            self.frontends.disconnect(origin);
         }
     }
 
-    /// Handles a closed connection. The session stays open without an owner until it expires or is resumed.
-    pub(super) fn detach(&mut self, origin: ClientConn, session: SessionId) {
-        if self.owners.get(&session) == Some(&SessionOwner::Here(origin)) {
-            self.owners.remove(&session);
+    /// Forgets a session that a transaction has closed.
+    pub fn on_closed(&mut self, session: SessionId, now: Millis) {
+        self.remove(session);
+        self.locals.record_closed(session, now);
+    }
+
+    /// Keeps only the local owners of a leader that has handed over. It tracked their sessions itself, and must now report
+    /// them. A fence after `committed` may be lost, so the handshakes that wait for one fail.
+    pub fn on_handed_over(&mut self, tracker: &SessionTracker, committed: Zxid) {
+        self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
+        while let Some((_, session, _)) = self.handshakes.pop_back_if(|(zxid, ..)| *zxid > committed) {
+            self.evict(session);
+        }
+        self.reported.extend(self.owners.keys().filter_map(|&session| Some((session, tracker.timeout_ms(session)?))));
+    }
+
+    /// Starts reporting the activity of a global session to the leader.
+    pub fn report(&mut self, session: SessionId, timeout_ms: i32) {
+        self.reported.insert(session, timeout_ms);
+    }
+
+    pub fn stop_reporting(&mut self) {
+        (self.reported, self.touched) = Default::default();
+    }
+
+    /// Includes a session in the next report.
+    pub fn touch(&mut self, session: SessionId) {
+        self.touched.extend(self.reported.get_key_value(&session));
+    }
+
+    pub fn touch_all(&mut self) {
+        self.touched.clone_from(&self.reported);
+    }
+
+    /// Takes the sessions that were active since the last call, to report them to the leader.
+    pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
+        let mut touched: Vec<(SessionId, i32)> = self.touched.drain().collect();
+        touched.sort_unstable_by_key(|(session, _)| session.to_i64());
+        touched
+    }
+
+    /// Iterates over the sessions that a learner's connections own, with their timeouts in ms.
+    pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, i32)> {
+        let timeout_ms = |id| self.reported.get(&id).copied().or_else(|| self.locals.tracker().timeout_ms(id));
+        self.owners.keys().map(move |&session| (session, timeout_ms(session).unwrap_or(0)))
+    }
+
+    pub fn locals(&self) -> &LocalSessionSet {
+        &self.locals
+    }
+
+    pub fn locals_mut(&mut self) -> &mut LocalSessionSet {
+        &mut self.locals
+    }
+
+    /// Whether `session` is a local session of this server.
+    #[inline]
+    pub fn is_local(&self, session: SessionId) -> bool {
+        !self.locals.tracker().is_empty() && self.locals.tracker().state(session) == SessionState::Open
+    }
+
+    /// Ends the local sessions that have timed out, and returns their number.
+    pub fn expire_local(&mut self, now: Millis) -> u64 {
+        let due = self.locals.expire(now);
+        for &session in &due {
+            tracing::info!(%session, "local session expired");
+            self.end_local(session);
+        }
+        due.len() as u64
+    }
+
+    /// Removes a local session and closes its connection. Its client sees it as expired.
+    pub fn end_local(&mut self, session: SessionId) {
+        self.locals.tracker_mut().remove(session);
+        self.evict(session);
+    }
+
+    /// Checks some of the sessions. `tracker` is set if this server orders writes.
+    pub fn check(&self, tracker: Option<&SessionTracker>) {
+        assert!(tracker.is_none() || self.reported.is_empty(), "a leader tracks its clients itself");
+        for (&session, owner) in self.owners.iter().take(monitor::CHECKED_MAX) {
+            assert!(tracker.is_some() || matches!(owner, Owner::Here(_)), "{owner:?} has outlived its leader");
+            let is_tracked = tracker.is_some_and(|tracker| tracker.state(session) != SessionState::Unknown);
+            let is_global = is_tracked || self.reported.contains_key(&session);
+            assert!(!(is_global && self.is_local(session)), "{session} is both local and global");
         }
     }
 
-    /// Closes a session at its client's request.
-    pub(super) fn close_session(&mut self, reply_to: ReplyTo, session: SessionId, cxid: Xid, now: Now) {
-        let ReplyTo { origin, request_id } = reply_to;
-        if self.sessions.state(session) != SessionState::Open {
-            return self.post_to_frontend(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
-        }
-        // Another connection has just taken over the session.
-        if self.is_not_owner(session, origin) {
-            return self.post_to_frontend(origin.frontend, ToFrontend::Disconnect(origin.conn));
-        }
-        if self.reject_if_unavailable(reply_to) {
-            return;
-        }
-        self.sessions.set_closing(session);
-        let order = RequestSource { reply_to: Some(reply_to), cxid, ..RequestSource::by_server(session) };
-        self.order(&Request::CloseSession, &order, now);
-    }
-
-    /// Restarts the timeout of `session`. Has no effect if it is closing or gone.
-    pub(super) fn touch(&mut self, session: SessionId, now: Now) {
-        self.tracker_of(session).touch(session, now.monotonic);
-    }
-
-    /// Marks every session that has timed out as closing, and closes the first of them. [`announce`](Replica::announce)
-    /// closes the rest. While the log has no room, expiry is postponed. It is also postponed during and shortly after a
-    /// stall: see [`expiry_horizon`](Replica::expiry_horizon).
-    pub fn expire(&mut self, now: Now) {
-        let horizon = self.expiry_horizon(now);
-        self.expire_local(Now { monotonic: horizon, ..now });
-        if !self.leads() {
-            return;
-        }
-        let mut due = Vec::new();
-        if self.has_room() {
-            self.sessions.expire(horizon, &mut due);
-        }
-        self.metrics.count(Counter::StaleSessionsExpired, due.len() as u64);
-        self.end_sessions(due, now);
-    }
-
-    /// Closes sessions that are marked as closing, as soon as the log has room. Their clients see them as expired.
-    pub(super) fn end_sessions(&mut self, sessions: Vec<SessionId>, now: Now) {
-        for session in sessions {
-            if let Some(SessionOwner::Here(owner)) = self.owners.get(&session) {
-                self.post_to_frontend(owner.frontend, ToFrontend::Expiring(owner.conn));
-            }
-            self.expired.push_back(session);
-        }
-        self.close_expired(now);
-        if self.can_close_expired() {
-            self.unsynced_work.notify();
-        }
-    }
-
-    /// Whether expired sessions wait to be closed, and the log has room for that.
-    pub(super) fn can_close_expired(&self) -> bool {
-        !self.expired.is_empty() && self.has_room()
-    }
-
-    /// Closes one slice of the expired sessions.
-    pub(super) fn close_expired(&mut self, now: Now) {
-        let slice = Slice::begin();
-        while self.can_close_expired()
-            && !slice.is_used_up()
-            && let Some(session) = self.expired.pop_front()
-        {
-            tracing::info!(%session, "session expired; closing it");
-            work::charge(CLOSE_UNITS);
-            self.order(&Request::CloseSession, &RequestSource::by_server(session), now);
-        }
+    fn remove(&mut self, session: SessionId) -> Option<Owner> {
+        self.reported.remove(&session);
+        self.owners.remove(&session)
     }
 }

@@ -7,7 +7,7 @@
 //! snapshot is retried later.
 
 use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -53,12 +53,18 @@ pub enum WriteError {
     CorruptTree,
 }
 
-/// Coordinates snapshot writing and purging with other users of the tree and its files.
+/// Decides when a snapshot is due, and coordinates writing and purging with other users of the tree and its files.
 ///
 /// Code that is about to replace the tree or its files suspends snapshots, and waits until the current work has
 /// stopped.
-#[derive(Default)]
 pub struct SnapshotControl {
+    /// The snapshot directory. It changes when a new generation is adopted.
+    dir: RefCell<PathBuf>,
+    log: Rc<LogPort>,
+    /// Transactions and log bytes since the last snapshot began, and the thresholds for the next one.
+    counted: Cell<(u64, u64)>,
+    thresholds: Cell<Option<(u64, u64)>>,
+    due: Notify,
     is_suspended: Cell<bool>,
     /// Whether the tree is reserved for sending a snapshot to a learner.
     is_lent: Cell<bool>,
@@ -68,14 +74,51 @@ pub struct SnapshotControl {
     durable: Cell<Option<Zxid>>,
     wake_writer: Notify,
     opened: Notify,
-    /// Notified when snapshot work stops.
-    pub ended: Notify,
 }
 
 /// Marks snapshot work as in progress until dropped.
 pub struct SnapshotGuard<'c>(&'c SnapshotControl);
 
 impl SnapshotControl {
+    pub(super) fn new(dir: PathBuf, log: Rc<LogPort>) -> SnapshotControl {
+        SnapshotControl {
+            dir: RefCell::new(dir),
+            log,
+            counted: Cell::default(),
+            thresholds: Cell::default(),
+            due: Notify::default(),
+            is_suspended: Cell::default(),
+            is_lent: Cell::default(),
+            is_busy: Cell::default(),
+            durable: Cell::default(),
+            wake_writer: Notify::default(),
+            opened: Notify::default(),
+        }
+    }
+
+    /// Counts transactions and log bytes towards the next snapshot.
+    #[inline]
+    pub(crate) fn count(&self, txns: u64, bytes: u64) {
+        let (txns, bytes) = (self.counted.get().0 + txns, self.counted.get().1 + bytes);
+        self.counted.set((txns, bytes));
+        if self.thresholds.get().is_some_and(|at| txns >= at.0 || bytes >= at.1) {
+            self.request();
+        }
+    }
+
+    /// Makes a snapshot due now.
+    pub(crate) fn request(&self) {
+        self.thresholds.set(None);
+        self.due.notify();
+    }
+
+    /// Waits for this many transactions or log bytes since the last snapshot began, or for a request.
+    pub(crate) async fn wait_until_due(&self, txns: u64, bytes: u64) {
+        self.thresholds.set(Some((txns, bytes)));
+        self.count(0, 0);
+        self.due.wait().await;
+    }
+
     /// Whether a snapshot is being written, or old ones are being purged.
     pub fn is_writing(&self) -> bool {
         self.is_busy.get()
@@ -93,8 +136,9 @@ impl SnapshotControl {
         self.wake_writer.notify();
     }
 
-    /// Resumes snapshots after [`abandon`](SnapshotControl::abandon).
-    pub fn allow(&self) {
+    /// Resumes snapshots after [`abandon`](SnapshotControl::abandon), in `dir` if a new generation was adopted.
+    pub fn allow(&self, dir: Option<PathBuf>) {
+        _ = dir.map(|dir| self.dir.replace(dir));
         self.is_suspended.set(false);
         self.opened.notify();
     }
@@ -133,6 +177,10 @@ impl SnapshotControl {
 }
 
 impl SnapshotGuard<'_> {
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.0.dir.borrow().clone()
+    }
+
     /// Waits until the log is durable up to `zxid`. Returns `false` if the snapshot was abandoned meanwhile.
     ///
     /// If a snapshot were ahead of the log, recovery after a crash would conclude that the log had lost its end.
@@ -152,7 +200,6 @@ impl SnapshotGuard<'_> {
 impl Drop for SnapshotGuard<'_> {
     fn drop(&mut self) {
         self.0.is_busy.set(false);
-        self.0.ended.notify();
     }
 }
 
@@ -167,6 +214,8 @@ pub async fn write<D: Disk>(
     dir: &Path,
     work: &SnapshotGuard<'_>,
 ) -> Result<Option<SnapshotHead>, WriteError> {
+    work.0.counted.set((0, 0));
+    work.0.thresholds.set(None);
     let head = tree.borrow_mut().begin_snapshot();
     let written = write_body(disk, tree, dir, &head, work).await;
     if !matches!(written, Ok(true)) {
@@ -218,9 +267,8 @@ async fn write_body<D: Disk>(
     Ok(true)
 }
 
-/// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed. No snapshot
-/// may be written meanwhile.
-pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, log: &LogPort) {
+/// Removes all but the newest `kept` snapshots in `dir`, and tells the log to purge what only they needed.
+pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, work: &SnapshotGuard<'_>) {
     // List the directory each time, because the log role may have removed snapshots or switched to another directory.
     let purged = match Snapshots::open(disk, dir).await {
         Ok(mut snapshots) => snapshots.purge(kept).await.map_err(|error| with_cause(&error)),
@@ -228,8 +276,8 @@ pub async fn purge<D: Disk>(disk: D, dir: &Path, kept: usize, log: &LogPort) {
     };
     match purged {
         Ok(Some(oldest)) => {
-            log.post(ToLog::PurgeBefore(oldest));
-            log.dispatch();
+            work.0.log.post(ToLog::PurgeBefore(oldest));
+            work.0.log.dispatch();
         }
         Ok(None) => {}
         Err(error) => tracing::warn!("cannot purge snapshots: {error}"),

@@ -3,13 +3,14 @@
 use std::time::Instant;
 
 use data_dir::server_log::ServerLog;
+use ids::Xid;
 use proto::opcode::OpCode;
 use runtime::Executor;
 use storage::{Log, LogOptions, OsDisk};
 use tree::tree::TreeOptions;
 
 use super::*;
-use crate::mailbox::messages::{ConnId, Write};
+use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, Resume, Write};
 use crate::mailbox::{Inlet, near};
 
 const RECORD_LEN_MAX: usize = 64 << 10;
@@ -32,7 +33,6 @@ async fn replica(dir: &std::path::Path) -> (Replica, Inlet<ToFrontend>) {
         settings: PrepSettings::default(),
         force_sync: true,
         behind_bytes: 1 << 20,
-        sessions: SessionTracker::new(2_000),
         first_session: SessionId::new(1),
         tick_ms: 2_000,
         snapshot_dir: PathBuf::new(),
@@ -71,7 +71,7 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
         let [old, new] = [0, 1].map(|slot| ClientConn { frontend: 0, conn: ConnId { slot, generation: 0 } });
         let (session, timeout_ms, seen, now) = (SessionId::new(1), 10_000, Zxid::ZERO, now(0, 0));
         let commit = |replica: &mut Replica| {
-            replica.committed = replica.prepared;
+            replica.db.commit(replica.db.prepared());
             replica.announce(now);
             std::iter::from_fn(|| to_frontends.pop()).collect::<Vec<_>>()
         };
@@ -86,7 +86,14 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
 
         replica.handle(delete(), now);
         replica.handle(
-            ToReplica::Resume { origin: new, session, timeout_ms, seen, is_password_right: true, moved_after: None },
+            ToReplica::Resume(Resume {
+                origin: new,
+                session,
+                timeout_ms,
+                seen,
+                is_password_right: true,
+                moved_after: None,
+            }),
             now,
         );
         let sent = commit(&mut replica);

@@ -191,7 +191,7 @@ impl ServerMonitor {
             _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica, member) => {
                 state.is_tree_corrupt = false;
                 drop(state);
-                replica.reload_corrupt_tree();
+                replica.reload_corrupt_tree(Now::read());
             }
             _ => {}
         }
@@ -200,7 +200,7 @@ impl ServerMonitor {
     /// Decides whether a snapshot, for the disk or for a learner, reaches the corrupt znode in this turn.
     fn reaches_corrupt_znode(&self, replica: &Replica, member: &Member) -> bool {
         let syncs_learner = member.peer().handlers().any(|(_, handler)| !handler.is_serving);
-        (syncs_learner || replica.snapshot_control.is_writing()) && self.machine.random_below(TURNS_TO_CORRUPTION) == 0
+        (syncs_learner || replica.snapshots().is_writing()) && self.machine.random_below(TURNS_TO_CORRUPTION) == 0
     }
 }
 

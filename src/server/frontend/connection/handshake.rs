@@ -21,7 +21,7 @@ use tree::session::{is_password, password};
 use super::{Phase, RequestContext};
 use crate::frontend::queue::{Entry, Wait};
 use crate::frontend::{Frontend, ReaderAction};
-use crate::mailbox::messages::{ConnId, ToReplica};
+use crate::mailbox::messages::{ConnId, Resume, ToReplica};
 
 impl Frontend {
     pub(crate) fn handshake(&mut self, id: ConnId, frame: &[u8], now: Now) -> Option<ReaderAction> {
@@ -77,14 +77,14 @@ impl Frontend {
             let (origin, session) = (reply_to.origin, SessionId::new(request.session_id));
             let is_password_right = request.password.is_some_and(|presented| is_password(session, presented));
             let moved_after = ProxyMove::find(frame).map(|moved| Zxid::from_wire(moved.seen_zxid.max(0)));
-            self.to_replica.post(ToReplica::Resume {
+            self.to_replica.post(ToReplica::Resume(Resume {
                 origin,
                 session,
                 timeout_ms,
                 seen,
                 is_password_right,
                 moved_after,
-            });
+            }));
         }
         Some(ReaderAction::Wait)
     }

@@ -7,11 +7,9 @@
 //! Invariant: each packet is returned once, in order. Bytes are acknowledged to the link (`Taken`) only after they are
 //! handled, so a peer is never read faster than its packets are processed.
 //!
-//! A connection returns packets for one slice of work per turn. `deferred` continues with the rest.
+//! A connection returns packets for one slice of work per turn. The rest is *deferred*.
 
-mod deferred;
-
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::{Bytes, BytesMut};
 use codec::quorum::{self, Direction, PeerPacket};
@@ -23,12 +21,19 @@ use proto::quorum::{Decoder, Limits};
 use runtime::work::{self, Slice};
 use zab::message::LinkId;
 
-use crate::link::messages::{FromLink, SocketId, ToLink};
+use crate::link::LinkError;
+use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
 use crate::link::stalls::StallFilter;
 use crate::mailbox::Outlet;
 
 /// Payloads of at least this size are sent without copying.
 const SHARED_LEN_MIN: usize = 8 * 1024;
+/// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
+/// connection is closed first.
+pub const UNIDENTIFIED_MAX: usize = 64;
+/// How long a peer on the quorum port may take to identify itself, in ms. Also the timeout for completing a message on
+/// the election port, except the initial one, which uses `quorumCnxnTimeoutMs`. All these messages are short.
+pub const IDENTIFY_TIMEOUT_MS: i64 = 10_000;
 
 /// One connection of the quorum port.
 #[derive(Debug)]
@@ -42,11 +47,11 @@ pub struct QuorumConnection {
     /// Whether the peer is a learner or the leader.
     pub direction: Direction,
     /// When an incoming connection was accepted, as long as the peer has not identified itself.
-    pub mute_since: Option<Millis>,
+    pub unidentified_since: Option<Millis>,
     /// Whether the connection was ever established.
-    pub has_stood: bool,
+    pub was_established: bool,
     /// When we last sent the leader an unsolicited pong, because we could not process its pings.
-    pub vouched_at: Millis,
+    pub kept_alive_at: Millis,
     /// Whether the incoming bytes are currently a snapshot stream instead of packets.
     pub is_raw: bool,
     /// The extensions that the peer has announced.
@@ -70,8 +75,10 @@ pub struct QuorumConnection {
 }
 
 /// All connections of the quorum port.
-#[derive(Debug)]
 pub struct QuorumConnections {
+    /// The mailbox to the link role, which the election port uses too.
+    link: Outlet<ToLink>,
+    dial_timeout_ms: u32,
     limits: Limits,
     by_socket: HashMap<SocketId, QuorumConnection>,
     by_link: HashMap<LinkId, SocketId>,
@@ -79,33 +86,37 @@ pub struct QuorumConnections {
     pub unreached: LogThrottle,
     /// Connections with bytes to send in this turn.
     dirty: Vec<SocketId>,
-    next: u64,
+    dials: u64,
 }
 
 impl QuorumConnections {
     /// Creates an empty set of connections.
-    pub fn new(limits: Limits) -> QuorumConnections {
+    pub fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
         let (by_socket, by_link, unreached) = (HashMap::new(), HashMap::new(), LogThrottle::of_members());
-        QuorumConnections { limits, by_socket, by_link, unreached, dirty: Vec::new(), next: 1 }
+        QuorumConnections { link, dial_timeout_ms, limits, by_socket, by_link, unreached, dirty: Vec::new(), dials: 0 }
     }
 
-    /// Returns the id for a new outgoing connection.
-    pub fn next_id(&mut self) -> SocketId {
-        let id = SocketId::dialled(self.next);
-        self.next += 1;
-        id
+    pub fn link(&self) -> &Outlet<ToLink> {
+        &self.link
+    }
+
+    /// Returns the id and the name of a new outgoing connection to either port, and the command that opens it.
+    pub fn dial(&mut self, member_port: MemberPort, host: Box<str>, port: u16) -> (SocketId, Box<str>, ToLink) {
+        self.dials += 1;
+        let (socket, timeout_ms) = (SocketId::dialled(self.dials), self.dial_timeout_ms);
+        (socket, format!("{host}:{port}").into(), ToLink::Dial { socket, member_port, host, port, timeout_ms })
     }
 
     /// Adds a connection.
-    pub fn add(&mut self, id: SocketId, link: LinkId, direction: Direction, name: Box<str>) {
+    pub fn add(&mut self, id: SocketId, link: LinkId, direction: Direction, name: Box<str>) -> &mut QuorumConnection {
         let socket = QuorumConnection {
             link,
             sid: None,
             name,
             direction,
-            mute_since: None,
-            has_stood: false,
-            vouched_at: Millis::default(),
+            unidentified_since: None,
+            was_established: false,
+            kept_alive_at: Millis::default(),
             is_raw: false,
             capabilities: Capabilities::default(),
             decoder: Decoder::new(self.limits),
@@ -119,15 +130,58 @@ impl QuorumConnections {
             out: Vec::new(),
             ready: Vec::new(),
         };
-        self.by_socket.insert(id, socket);
         self.by_link.insert(link, id);
+        self.by_socket.entry(id).insert_entry(socket).into_mut()
     }
 
-    /// Removes a connection and returns it.
-    pub fn remove(&mut self, id: SocketId) -> Option<QuorumConnection> {
-        let socket = self.by_socket.remove(&id)?;
-        self.by_link.remove(&socket.link);
-        Some(socket)
+    /// Closes a connection and returns it. With `finish`, its queued packets are sent first.
+    pub fn close(&mut self, link: LinkId, finish: bool) -> Option<QuorumConnection> {
+        let socket = self.by_link.remove(&link)?;
+        if finish {
+            self.flush();
+        }
+        self.link.post(ToLink::Close { socket, finish });
+        self.by_socket.remove(&socket)
+    }
+
+    /// Removes and returns a connection that has ended, unless its deferred packets must be handled first.
+    pub fn on_closed(&mut self, socket: SocketId, reason: &LinkError) -> Option<QuorumConnection> {
+        let connection = self.by_socket.get_mut(&socket)?;
+        if connection.is_deferred {
+            connection.end = Some(FromLink::Closed { socket, reason: reason.clone() });
+            return None;
+        }
+        self.by_link.remove(&connection.link);
+        self.by_socket.remove(&socket)
+    }
+
+    pub fn has_deferred(&self) -> bool {
+        self.by_socket.values().any(|connection| connection.is_deferred)
+    }
+
+    /// Adds the connections with deferred packets to `sockets`, and returns the reports of those that have ended.
+    pub fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
+        // The order of a hash map would make the simulator's runs differ.
+        let mut deferred: BTreeMap<_, _> = self.by_socket.iter_mut().filter(|(_, it)| it.is_deferred).collect();
+        deferred.values_mut().for_each(|connection| connection.is_deferred = false);
+        sockets.extend(deferred.keys().copied());
+        deferred.into_values().filter_map(|connection| connection.end.take()).collect()
+    }
+
+    /// Lets the link read more, after bytes have been handled. Returns whether those end in the middle of a packet.
+    pub fn acknowledge(&mut self, socket: SocketId) -> bool {
+        let Some(connection) = self.by_socket.get_mut(&socket) else { return false };
+        let deferred = if connection.is_deferred { connection.current.len() + connection.fresh.len() } else { 0 };
+        let len = connection.untaken.saturating_sub(deferred);
+        if len > 0 {
+            connection.untaken -= len;
+            self.link.post(ToLink::Taken { socket, len });
+        }
+        len > 0 && connection.is_partial()
+    }
+
+    pub fn on_link(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
+        self.get_mut(self.of(link)?)
     }
 
     /// Returns the socket of a link.
@@ -145,22 +199,17 @@ impl QuorumConnections {
         self.by_socket.get_mut(&id)
     }
 
-    /// Returns the incoming connections whose peers have not identified themselves, oldest first, with their accept
-    /// times.
-    pub fn unidentified(&self) -> Vec<(Millis, SocketId)> {
-        let mute = self.by_socket.iter().filter_map(|(id, socket)| Some((socket.mute_since?, *id)));
-        let mut mute: Vec<(Millis, SocketId)> = mute.collect();
-        mute.sort_unstable();
-        mute
+    /// Closes and returns the oldest unidentified connection, if it has timed out or there are too many.
+    pub fn close_unidentified(&mut self, now: Millis) -> Option<QuorumConnection> {
+        let all = self.by_socket.values().filter_map(|it| Some((it.unidentified_since?, it.link)));
+        let (since, link) = all.clone().min()?;
+        let is_due = now > since.plus(IDENTIFY_TIMEOUT_MS) || all.count() > UNIDENTIFIED_MAX;
+        if is_due { self.close(link, false) } else { None }
     }
 
     /// Encodes a packet, to be sent at the end of the turn.
     pub fn send(&mut self, link: LinkId, packet: &PeerPacket) {
-        let Some(id) = self.by_link.get(&link) else { return };
-        let socket = self.by_socket.get_mut(id).expect("links have connections");
-        if socket.out.is_empty() && socket.ready.is_empty() {
-            self.dirty.push(*id);
-        }
+        let Some(socket) = self.mark_dirty(link) else { return };
         if let Some(behind) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut socket.out) {
             socket.close_piece();
             socket.ready.push(behind.payload);
@@ -170,26 +219,31 @@ impl QuorumConnections {
 
     /// Queues bytes that are not a packet, such as a piece of a snapshot.
     pub fn send_raw(&mut self, link: LinkId, bytes: Bytes) {
-        let Some(id) = self.by_link.get(&link) else { return };
-        let socket = self.by_socket.get_mut(id).expect("links have connections");
-        if socket.out.is_empty() && socket.ready.is_empty() {
-            self.dirty.push(*id);
-        }
+        let Some(socket) = self.mark_dirty(link) else { return };
         work::charge(work::units_of_item(bytes.len()));
         socket.close_piece();
         socket.ready.push(bytes);
     }
 
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
-    pub fn flush(&mut self, link: &Outlet<ToLink>) {
+    pub fn flush(&mut self) {
         self.by_socket.values_mut().for_each(|connection| connection.slice = None);
         for id in std::mem::take(&mut self.dirty) {
             let Some(socket) = self.by_socket.get_mut(&id) else { continue };
             socket.close_piece();
             for bytes in socket.ready.drain(..) {
-                link.post(ToLink::Send { socket: id, bytes });
+                self.link.post(ToLink::Send { socket: id, bytes });
             }
         }
+    }
+
+    fn mark_dirty(&mut self, link: LinkId) -> Option<&mut QuorumConnection> {
+        let id = self.by_link.get(&link)?;
+        let socket = self.by_socket.get_mut(id).expect("links have connections");
+        if socket.out.is_empty() && socket.ready.is_empty() {
+            self.dirty.push(*id);
+        }
+        Some(socket)
     }
 }
 
@@ -266,16 +320,4 @@ impl QuorumConnection {
         assert!(self.current.is_empty() && self.fresh.is_empty(), "the buffers were emptied by take_raw");
         self.current = rest;
     }
-
-    /// Returns the number of bytes handled since the last call.
-    pub fn take_handled(&mut self) -> usize {
-        let deferred = if self.is_deferred { self.current.len() + self.fresh.len() } else { 0 };
-        let handled = self.untaken.saturating_sub(deferred);
-        self.untaken -= handled;
-        handled
-    }
 }
-
-/// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
-/// connection is closed first.
-pub(super) const UNIDENTIFIED_MAX: usize = 64;

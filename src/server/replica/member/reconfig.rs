@@ -2,7 +2,7 @@
 //! member.
 //!
 //! `next_config` computes the text of the new configuration, which is then committed like any other transaction. When
-//! Zab reports that it has taken effect, `on_config_change` updates the connections, the output of `conf`, and the
+//! Zab reports that it has taken effect, `set_config` updates the connections, the output of `conf`, and the
 //! files for the next start.
 //!
 //! Invariant: the committed configuration is durable before a later one is logged or adopted in a snapshot. After a
@@ -16,32 +16,51 @@
 
 use std::sync::Arc;
 
+use codec::election::encode_introduction;
 use ids::Zxid;
 use proto::record::ReconfigRequest;
-use runtime::clock::Now;
 use tree::code::Code;
 use zab::change::{ChangeError, MembershipChange};
 use zab::config::EnsembleConfig;
 
+use super::Member;
 use crate::link::messages::ToLink;
 use crate::mailbox::messages::ToLog;
-use crate::replica::Replica;
+use crate::replica::log_port::LogPort;
 
 /// The version with which a client accepts any current configuration.
 const ANY_VERSION: i64 = -1;
 
-impl Replica {
+impl Member {
+    /// Returns the configuration in effect.
+    pub(crate) fn config(&self) -> &EnsembleConfig {
+        &self.config
+    }
+
+    pub(crate) fn config_text(&self) -> &Arc<str> {
+        &self.config_text
+    }
+
+    /// Encodes the initial message of an election connection.
+    pub(crate) fn introduce(&self, out: &mut Vec<u8>) {
+        encode_introduction(self.me(), &self.own, out);
+    }
+
     /// Validates a reconfig request, and returns the text of the new configuration.
     ///
     /// # Errors
     /// The error code for the client.
-    pub(in super::super) fn next_config(&mut self, request: &ReconfigRequest<'_>) -> Result<String, Code> {
-        if !self.settings.reconfig_enabled {
+    pub(crate) fn next_config(
+        &self,
+        request: &ReconfigRequest<'_>,
+        is_enabled: bool,
+        prepared: Zxid,
+    ) -> Result<String, Code> {
+        if !is_enabled {
             return Err(Code::ReconfigDisabled);
         }
-        let version = self.prepared.next().ok_or(Code::SystemError)?;
-        let member = self.member_mut();
-        let electorate = member.peer.electorate();
+        let version = prepared.next().ok_or(Code::SystemError)?;
+        let electorate = self.peer.electorate();
         if electorate.proposed().is_some() {
             return Err(Code::ReconfigInProgress);
         }
@@ -54,65 +73,35 @@ impl Replica {
             leaving: request.leaving_servers.as_deref(),
             members: request.new_members.as_deref(),
         };
-        let next = change.apply(current, version.to_u64(), member.voters_min).map_err(|error| refuse(&error))?;
-        if !member.peer.has_quorum_of(&next) {
+        let next = change.apply(current, version.to_u64(), self.voters_min).map_err(|error| refuse(&error))?;
+        if !self.peer.has_quorum_of(&next) {
             tracing::warn!("reconfig rejected: no quorum of the new configuration is connected and up to date");
             return Err(Code::NewConfigNoQuorum);
         }
         Ok(next.to_text())
     }
 
-    /// Applies the configurations with which the peer started, once. They may be newer than the configured one.
-    pub(super) fn apply_first_config(&mut self, now: Now) {
-        let member = self.member_mut();
-        if !std::mem::replace(&mut member.has_applied_first_config, true) {
-            let (committed, proposed) =
-                (Arc::clone(member.peer.config()), member.peer.electorate().proposed().cloned());
-            self.on_config_change(committed, proposed, now);
-        }
-    }
-
     /// Tells the log to store the committed configuration. `is_required` is as in [`ToLog::SaveMembers`].
-    pub(super) fn save_committed_config(&mut self, is_required: bool) {
-        let electorate = self.member_mut().peer.electorate();
-        if electorate.is_dynamic() {
-            let list = Arc::clone(electorate.committed());
-            self.log.post(ToLog::SaveMembers { list, is_required });
+    pub(crate) fn save_committed_config(&self, log: &LogPort, is_required: bool) {
+        if self.peer.electorate().is_dynamic() {
+            log.post(ToLog::SaveMembers { list: Arc::clone(self.peer.electorate().committed()), is_required });
         }
     }
 
-    /// Handles a change of the committed or the proposed configuration.
-    pub(super) fn on_config_change(
-        &mut self,
-        committed: Arc<EnsembleConfig>,
-        proposed: Option<Arc<EnsembleConfig>>,
-        now: Now,
-    ) {
-        self.save_committed_config(false);
-        let member = self.member_mut();
-        if committed.version() != member.config.version() {
-            member.log_config_change(&committed);
-            member.config_text = committed.to_text().into();
-            member.config = Arc::clone(&committed);
-            member.send_hosts_to_link();
-            member.rebind_if_moved();
-            self.members_changed.notify();
+    /// Applies the committed configuration, if it has changed.
+    pub(crate) fn set_config(&mut self, committed: &Arc<EnsembleConfig>) {
+        if committed.version() != self.config.version() {
+            self.log_config_change(committed);
+            (self.config, self.config_text) = (Arc::clone(committed), committed.to_text().into());
+            self.send_hosts_to_link();
+            self.rebind_if_moved();
+            self.config_changed.notify();
         }
-        self.drive_manager(now, |manager, clock, out| {
-            manager.on_config(&committed, proposed.as_deref(), clock, out);
-        });
     }
-}
 
-fn refuse(error: &ChangeError) -> Code {
-    tracing::warn!("reconfig rejected: {error}");
-    Code::BadArguments
-}
-
-impl super::Member {
     /// Returns the configuration text to save for the next start, and whether it includes this member's client address.
     pub fn config_to_save(&self) -> (Arc<str>, bool) {
-        let own = self.config.member(self.me);
+        let own = self.config.member(self.me());
         (Arc::clone(&self.config_text), own.is_some_and(|own| own.client.is_some()))
     }
 
@@ -120,7 +109,7 @@ impl super::Member {
     pub fn send_hosts_to_link(&self) {
         let addresses = self.config.members().values().flat_map(|member| &member.addresses);
         let hosts = addresses.map(|address| address.host.clone()).collect();
-        self.link.post(ToLink::Hosts(hosts));
+        self.link().post(ToLink::Hosts(hosts));
     }
 
     /// Logs a configuration change.
@@ -128,7 +117,7 @@ impl super::Member {
         let sids = |config: &EnsembleConfig| -> Vec<u64> { config.members().keys().map(|sid| sid.to_u64()).collect() };
         let version = Zxid::from_u64(next.version());
         tracing::info!(%version, members = ?sids(next), voters = next.voters().len(), "a new member list is in effect");
-        if next.member(self.me).is_some() || self.config.member(self.me).is_none() {
+        if next.member(self.me()).is_some() || self.config.member(self.me()).is_none() {
             return;
         }
         match self.config.version() {
@@ -139,11 +128,16 @@ impl super::Member {
 
     /// Moves the quorum and election ports if the configuration has changed this member's address.
     fn rebind_if_moved(&mut self) {
-        if let Some(own) = self.config.member(self.me).filter(|own| own.addresses != self.own.addresses)
+        if let Some(own) = self.config.member(self.me()).filter(|own| own.addresses != self.own.addresses)
             && let Some(address) = own.addresses.first()
         {
-            self.link.post(ToLink::Rebind(Box::new(address.clone())));
+            self.link().post(ToLink::Rebind(Box::new(address.clone())));
             self.own = own.clone();
         }
     }
+}
+
+fn refuse(error: &ChangeError) -> Code {
+    tracing::warn!("reconfig rejected: {error}");
+    Code::BadArguments
 }

@@ -1,0 +1,299 @@
+//! Background tasks on the replica's executor.
+//!
+//! They expire sessions, delete expired containers and TTL nodes, write snapshots, purge old files, and save
+//! configuration changes.
+
+use std::cell::{Cell, RefCell};
+use std::marker::PhantomData;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{Config, Purge};
+use data_dir::host::Host;
+use data_dir::member_list;
+use futures_channel::oneshot;
+use metrics::Summary;
+use output::cause::with_cause;
+use process::reload::Reloads;
+use process::shared::Shared;
+use process::signals::{Stop, StopReason};
+use runtime::clock::{self, Now};
+use runtime::request_channel::RequestChannel;
+use runtime::sleep;
+use tree::reaper::ReaperSweep;
+use tree::tree::Tree;
+use zab::config::EnsembleConfig;
+
+use super::ExecutorContext;
+use super::turn::Roles;
+use crate::log::scrub::retention::{is_purge_safe, set_aside_damaged};
+use crate::replica::member::Member;
+use crate::replica::snapshots::{self, SnapshotControl, WriteError};
+
+/// The delay before retrying a failed snapshot. The disk may be full, so an immediate retry would not help.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
+
+/// A snapshot is not due until the log has grown by the snapshot's estimated size divided by this.
+///
+/// The server therefore writes at most two snapshot bytes per log byte, however small `snapCount` is. At startup,
+/// replaying that much log takes about as long as loading the snapshot.
+const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
+
+/// The number of containers and TTL nodes checked before yielding to other tasks.
+const SWEEP_NODES: usize = 256;
+
+/// The shared state of the background tasks.
+pub struct Housekeeping<H> {
+    /// The current configuration.
+    config: RefCell<Arc<Config>>,
+    /// Gives access to the replica, which closes sessions and deletes nodes through transactions.
+    roles: Rc<Roles>,
+    /// The replica's tree.
+    tree: Rc<RefCell<Tree>>,
+
+    /// Controls whether snapshots may be written or purged.
+    snapshot_control: Rc<SnapshotControl>,
+    /// The number of transactions replayed at startup. They count towards the next snapshot.
+    recovered_records: u64,
+    /// Requests that wait for the next snapshot to begin and complete.
+    wanted: RefCell<Vec<oneshot::Sender<Option<PathBuf>>>>,
+    /// Whether the last attempt wrote a snapshot. The newest snapshot is then known to be intact.
+    has_written: Cell<bool>,
+    /// Holds the scrubber's requests and findings.
+    shared: Arc<Shared>,
+    stop: Stop,
+    host: PhantomData<H>,
+}
+
+impl<H: Host> Housekeeping<H> {
+    /// Spawns the background tasks for the replica in `roles`. They end with the executor.
+    pub fn start(roles: &Rc<Roles>, context: &ExecutorContext, recovered_records: u64) {
+        let replica = roles.replica();
+        let this = Rc::new(Self {
+            config: RefCell::new(Arc::new(context.config.clone())),
+            roles: Rc::clone(roles),
+            tree: Rc::clone(replica.tree()),
+
+            snapshot_control: Rc::clone(replica.snapshots()),
+            recovered_records,
+            wanted: RefCell::default(),
+            has_written: Cell::new(false),
+            shared: Arc::clone(&context.shared),
+            stop: context.stop.clone(),
+            host: PhantomData,
+        });
+        drop(replica);
+        runtime::spawn(Rc::clone(&this).expire_sessions()).detach();
+        runtime::spawn(Rc::clone(&this).reap()).detach();
+        runtime::spawn(Rc::clone(&this).save_config_changes()).detach();
+        runtime::spawn(Rc::clone(&this).serve_snapshot_requests(context.backups.snapshots.clone())).detach();
+        runtime::spawn(Rc::clone(&this).serve_scrubber()).detach();
+        runtime::spawn(Rc::clone(&this).receive_reloads(context.reloads.clone())).detach();
+        runtime::spawn(this.take_snapshots()).detach();
+    }
+
+    /// Expires sessions at every multiple of the tick on the monotonic clock, which is where the expiry buckets end.
+    async fn expire_sessions(self: Rc<Self>) {
+        let tick = i64::from(self.config().ensemble.tick_time_ms);
+        loop {
+            let now = clock::monotonic().to_i64();
+            sleep(Duration::from_millis((tick - now % tick).unsigned_abs())).await;
+            let now = Now::read();
+            self.roles.with_replica(now, |replica| replica.expire(now));
+        }
+    }
+
+    /// Saves each new ensemble configuration for the next start. If that fails or the member restarts first, the list that
+    /// is stored with the data applies.
+    ///
+    /// A server that has not been added yet keeps its own list, because it could not start with one that lacks it.
+    async fn save_config_changes(self: Rc<Self>) {
+        let Some(file) = self.config().local.file.clone() else { return };
+        let Some(changed) = self.roles.replica().member().map(|it| Rc::clone(&it.config_changed)) else { return };
+        let Some(membership) = self.config().membership.clone() else { return };
+        let mut has_joined = membership.version != 0;
+        loop {
+            changed.wait().await;
+            let Some((text, names_client)) = self.roles.replica().member().map(Member::config_to_save) else { return };
+            let list = EnsembleConfig::parse(&text).expect("it was written from a configuration");
+            has_joined |= list.member(membership.my_id).is_some();
+            if !has_joined {
+                continue;
+            }
+            match member_list::save::<H>(&self.config(), &membership, &file, list, names_client).await {
+                Ok(list) => tracing::info!(list = %list.display(), "saved the new member list"),
+                Err(error) => {
+                    tracing::error!(file = %file.display(), "cannot save the new member list: {error}; the list in the data applies at the next start");
+                }
+            }
+        }
+    }
+
+    /// Deletes empty containers and expired TTL nodes, spaced out so that clients are not delayed.
+    async fn reap(self: Rc<Self>) {
+        let config = self.config();
+        let settings = &config.ensemble.containers;
+        let interval = Duration::from_millis(settings.check_interval_ms.into());
+        let spacing = Duration::from_micros(60_000_000 / u64::from(settings.max_per_minute.max(1)));
+        let never_used_ms = settings.never_used_interval_ms.map_or(0, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        loop {
+            sleep(interval).await;
+            let mut due = Vec::new();
+            let mut sweep = ReaperSweep::new(Now::read().wall.to_i64(), never_used_ms);
+            while sweep.step(&self.tree.borrow(), SWEEP_NODES, &mut due) {
+                runtime::yield_now().await;
+            }
+            for path in due {
+                let now = Now::read();
+                self.roles.with_replica(now, |replica| replica.delete_container(&path, &sweep, now));
+                sleep(spacing).await;
+            }
+        }
+    }
+
+    /// Writes a snapshot after a number of transactions or log bytes, randomised each time as in ZooKeeper.
+    ///
+    /// Unlike ZooKeeper, which rewrites the whole tree after `snapCount` transactions however small they are, this also
+    /// waits until the log is large enough to justify a snapshot. Apart from startup, purging runs only after a
+    /// snapshot, because nothing else makes files obsolete.
+    async fn take_snapshots(self: Rc<Self>) {
+        self.purge().await;
+        let mut purged = runtime::now();
+        self.snapshot_control.count(self.recovered_records, 0);
+        // The size of the replayed log is unknown, so the transaction count alone can trigger the first snapshot.
+        let mut is_worth_it = self.recovered_records > 0;
+        loop {
+            let config = self.config();
+            let storage = &config.local.storage;
+            let bytes = storage.snap_size_limit_kib.map_or(u64::MAX, |kib| randomise(kib.saturating_mul(1024)));
+            self.snapshot_control.wait_until_due(randomise(storage.snap_count.into()), bytes).await;
+            if !is_worth_it && self.wanted.borrow().is_empty() {
+                let least = snapshots::len_estimate(&self.tree.borrow()) / SNAPSHOT_BYTES_PER_LOG_BYTE;
+                self.snapshot_control.wait_until_due(u64::MAX, least).await;
+            }
+            is_worth_it = false;
+            while !self.take_snapshot().await {
+                sleep(SNAPSHOT_RETRY).await;
+            }
+            let hours = if let Purge::Hours(hours) = self.config().local.storage.retention.purge { hours } else { 0 };
+            if runtime::since(purged) >= Duration::from_secs(3600 * u64::from(hours)) {
+                self.purge().await;
+                purged = runtime::now();
+            }
+        }
+    }
+
+    fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.config.borrow())
+    }
+
+    /// Receives reloaded settings. They take effect from the next snapshot.
+    async fn receive_reloads(self: Rc<Self>, reloads: Reloads) {
+        let mut seen = 0;
+        loop {
+            let config = reloads.next(&mut seen).await;
+            self.config.replace(config);
+        }
+    }
+
+    /// Triggers a snapshot for each request on the channel.
+    async fn serve_snapshot_requests(self: Rc<Self>, channel: RequestChannel<(), Option<PathBuf>>) {
+        loop {
+            self.request_snapshot(channel.next().await.reply);
+        }
+    }
+
+    /// Triggers the snapshots that heal damage. A member's tree may be behind its log, until a leader commits the rest.
+    async fn serve_scrubber(self: Rc<Self>) {
+        loop {
+            let request = self.shared.scrubbing.snapshots.next().await;
+            if self.tree.borrow().last_zxid() >= request.body {
+                self.request_snapshot(request.reply);
+            }
+        }
+    }
+
+    fn request_snapshot(&self, answer: oneshot::Sender<Option<PathBuf>>) {
+        self.wanted.borrow_mut().push(answer);
+        self.snapshot_control.request();
+    }
+
+    async fn take_snapshot(&self) -> bool {
+        let work = self.snapshot_control.begin().await;
+        // If the snapshot fails, these senders are dropped, which tells the requesters.
+        let wanted = self.wanted.take();
+        self.has_written.set(false);
+        let started = runtime::now();
+
+        let dir = work.dir();
+        let head = match snapshots::write(H::disk(), &self.tree, &dir, &work).await {
+            Ok(Some(head)) => head,
+            Ok(None) if self.snapshot_control.is_lent() => {
+                tracing::info!("abandoned a snapshot to send one to a learner; retrying in {SNAPSHOT_RETRY:?}");
+                return false;
+            }
+            Ok(None) => {
+                tracing::info!("abandoned a snapshot because the tree is about to be replaced");
+                return true;
+            }
+            Err(WriteError::CorruptTree) => {
+                self.discard_corrupt_tree();
+                return false;
+            }
+            Err(error) => {
+                tracing::error!(
+                    "cannot write a snapshot: {}; the log still has all transactions, retrying in \
+                         {SNAPSHOT_RETRY:?}",
+                    with_cause(&error)
+                );
+                return false;
+            }
+        };
+        let took = runtime::since(started);
+        tracing::info!(zxid = %head.zxid, znodes = head.nodes, ?took, "snapshot written");
+        self.roles.replica().metrics.record(Summary::Snapshot, took.as_millis() as u64);
+        self.has_written.set(true);
+        set_aside_damaged(&H::disk(), &self.shared.scrubbing).await;
+        let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
+        // The requester may have timed out.
+        wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
+        true
+    }
+
+    /// Makes a member reload its tree from disk, and stops a standalone server, which reloads it at its next start.
+    fn discard_corrupt_tree(&self) {
+        let mut replica = self.roles.replica();
+        if replica.member().is_some() {
+            return replica.reload_corrupt_tree(Now::read());
+        }
+        self.stop.set(StopReason::Fatal(format!(
+            "{}. Start the server again, so that it loads its data from disk, and test this host's memory",
+            WriteError::CorruptTree
+        )));
+    }
+
+    /// Removes old snapshots and the log segments that only they need.
+    async fn purge(&self) {
+        let config = self.config();
+        let retention = &config.local.storage.retention;
+        if retention.purge == Purge::Never {
+            return;
+        }
+        let work = self.snapshot_control.begin().await;
+        let dir = work.dir();
+        let kept = retention.snapshots as usize;
+        if self.has_written.get() || is_purge_safe(&H::disk(), &dir, kept).await {
+            snapshots::purge(H::disk(), &dir, kept, &work).await;
+        } else {
+            tracing::warn!("nothing is purged until the next snapshot, because the newest {kept} cannot be read");
+        }
+    }
+}
+
+/// Returns a random number between `most / 2` and `most`, so that members do not all write snapshots at the same time.
+fn randomise(most: u64) -> u64 {
+    let half = (most / 2).max(1);
+    half + random::bits() % half
+}

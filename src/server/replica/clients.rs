@@ -1,0 +1,50 @@
+//! What survives an election: the sessions of this server's clients, and their unanswered requests.
+
+pub mod forwarded;
+pub mod syncs;
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use ids::SessionId;
+use status::roles::Mode;
+
+use super::frontends::Frontends;
+use super::sessions::Sessions;
+use super::sessions::local::LocalSessionSet;
+use crate::mailbox::messages::{ToFrontend, ToReplica};
+use forwarded::Forwarded;
+use syncs::Syncs;
+
+/// This server's clients. Everything but the local sessions is discarded when their connections are closed.
+pub struct Clients {
+    pub frontends: Rc<Frontends>,
+    pub sessions: Sessions,
+    pub forwarded: Forwarded,
+    pub syncs: Syncs,
+    /// Requests that wait for room in the log or for a new leader, in order. Bounded, because clients are not read
+    /// meanwhile.
+    pub held: VecDeque<ToReplica>,
+}
+
+impl Clients {
+    pub fn new(frontends: Frontends, first_session: SessionId, locals: LocalSessionSet) -> Clients {
+        let (frontends, (forwarded, syncs, held)) = (Rc::new(frontends), Default::default());
+        let sessions = Sessions::new(Rc::clone(&frontends), first_session, locals);
+        Clients { frontends, sessions, forwarded, syncs, held }
+    }
+
+    /// Closes the local connection of `session`, and stops waiting for the results of its requests. Later transactions
+    /// of the session may have the same cxids.
+    pub fn abandon(&mut self, session: SessionId) {
+        self.sessions.evict(session);
+        self.forwarded.discard(session).for_each(|reply_to| self.frontends.reject_former_owner(reply_to));
+    }
+
+    /// Closes all connections and discards their requests.
+    pub fn disconnect_all(&mut self) {
+        (self.forwarded, self.syncs, self.held) = Default::default();
+        self.sessions.release_all();
+        self.frontends.post_to_all(|| ToFrontend::SetMode { mode: Mode::Idle, config: None });
+    }
+}

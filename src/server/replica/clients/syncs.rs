@@ -1,0 +1,51 @@
+//! The unanswered `sync` requests of this member's clients.
+//!
+//! The leader answers a sync once a quorum has confirmed it (`zab::leader`) and all earlier proposals are announced. A
+//! learner forwards the sync, and answers it once it has announced the commits that preceded the leader's reply.
+//!
+//! Invariant: within a term, a sync is answered before any transaction that was proposed after it reached the leader is
+//! announced. After an election, the frontend answers a sync that a write has overtaken.
+
+use std::collections::VecDeque;
+
+use futures_channel::oneshot;
+use ids::Zxid;
+
+use crate::mailbox::messages::ReplyTo;
+use crate::replica::sessions::pending::Resumption;
+
+/// Waits for the result of a sync.
+#[derive(Debug)]
+pub enum SyncWaiter {
+    /// A client's request.
+    Client(ReplyTo),
+    /// A backup, which receives the last applied zxid.
+    Backup(oneshot::Sender<Zxid>),
+    /// A revalidation that must not overtake the requests in a ZooKeeper leader's queue.
+    Revalidation(Resumption),
+}
+
+/// The syncs in each stage, oldest first.
+#[derive(Debug, Default)]
+pub struct Syncs {
+    /// On a learner, those that wait for the leader's reply.
+    pub forwarded: VecDeque<SyncWaiter>,
+    /// On the leader, those that wait for a confirmation round, each with the last proposal at its arrival.
+    pub unconfirmed: VecDeque<(u64, Zxid, SyncWaiter)>,
+    /// Those that wait until the given zxid is announced.
+    pub applying: VecDeque<(Zxid, SyncWaiter)>,
+}
+
+impl Syncs {
+    pub fn len(&self) -> usize {
+        self.forwarded.len() + self.unconfirmed.len() + self.applying.len()
+    }
+
+    /// Takes all syncs, oldest first. Their rounds ended with their term, and the proposals that they wait for may have
+    /// been discarded.
+    pub fn take_all(&mut self) -> impl Iterator<Item = SyncWaiter> + use<> {
+        let Syncs { forwarded, unconfirmed, applying } = std::mem::take(self);
+        let applying = applying.into_iter().map(|(_, waiter)| waiter);
+        applying.chain(unconfirmed.into_iter().map(|(.., waiter)| waiter)).chain(forwarded)
+    }
+}

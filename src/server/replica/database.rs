@@ -1,0 +1,286 @@
+//! This server's copy of the history: the tree, the transactions on their way to it, the log and the snapshots.
+//!
+//! Invariant: the outstanding transactions are those after `announced` up to `prepared`, in zxid order. Only committed
+//! ones are announced: durable here on a standalone server, or on a quorum in an ensemble.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ids::Zxid;
+use process::memory;
+use process::shared::LogRoom;
+use runtime::notify::Notify;
+use runtime::work;
+use tree::effects::Effects;
+use tree::prep::PrepSettings;
+use tree::tree::Tree;
+
+use super::ReplicaParts;
+use super::log_port::LogPort;
+use super::snapshots::SnapshotControl;
+use crate::mailbox::messages::{Committed, ToLog};
+
+/// The capacity to which the empty queue of outstanding transactions shrinks, for example after catching up. It is a
+/// few times the default `globalOutstandingLimit`.
+pub const OUTSTANDING_KEPT_MAX: usize = 4096;
+
+/// The replica's data. The fields that come from [`ReplicaParts`] are described there.
+pub struct Database {
+    tree: Rc<RefCell<Tree>>,
+    /// `None` if the frontend on this executor applies the announced transactions to `tree`.
+    effects: Option<Effects>,
+    settings: PrepSettings,
+    log: Rc<LogPort>,
+    snapshots: Rc<SnapshotControl>,
+    /// Messages for the log that wait until no snapshot is being written.
+    deferred: VecDeque<ToLog>,
+    outstanding: VecDeque<Committed>,
+    prepared: Zxid,
+    durable: Zxid,
+    committed: Zxid,
+    announced: Zxid,
+    /// The total size of all entries given to the log, and of those it has synced.
+    logged_bytes: u64,
+    synced_bytes: u64,
+    behind_bytes: u64,
+    force_sync: bool,
+    is_accepting: bool,
+    backlog: Rc<Notify>,
+}
+
+impl Database {
+    pub fn new(parts: &ReplicaParts) -> Database {
+        let last = parts.tree.borrow().last_zxid();
+        Database {
+            tree: Rc::clone(&parts.tree),
+            effects: parts.applies.then(Effects::without_changes),
+            settings: parts.settings.clone(),
+            log: Rc::clone(&parts.log),
+            snapshots: Rc::new(SnapshotControl::new(parts.snapshot_dir.clone(), Rc::clone(&parts.log))),
+            deferred: VecDeque::new(),
+            outstanding: VecDeque::new(),
+            prepared: last,
+            durable: last,
+            committed: last,
+            announced: last,
+            logged_bytes: 0,
+            synced_bytes: 0,
+            behind_bytes: parts.behind_bytes,
+            force_sync: parts.force_sync || parts.member.is_some(),
+            is_accepting: true,
+            backlog: Rc::default(),
+        }
+    }
+
+    pub fn tree(&self) -> &Rc<RefCell<Tree>> {
+        &self.tree
+    }
+
+    pub fn settings(&self) -> &PrepSettings {
+        &self.settings
+    }
+
+    pub fn log(&self) -> &LogPort {
+        &self.log
+    }
+
+    pub fn snapshots(&self) -> &Rc<SnapshotControl> {
+        &self.snapshots
+    }
+
+    pub fn backlog(&self) -> &Rc<Notify> {
+        &self.backlog
+    }
+
+    pub fn outstanding(&self) -> &VecDeque<Committed> {
+        &self.outstanding
+    }
+
+    pub fn prepared(&self) -> Zxid {
+        self.prepared
+    }
+
+    pub fn committed(&self) -> Zxid {
+        self.committed
+    }
+
+    pub fn announced(&self) -> Zxid {
+        self.announced
+    }
+
+    pub fn logged_bytes(&self) -> u64 {
+        self.logged_bytes
+    }
+
+    pub fn progress(&self) -> String {
+        let Database { prepared, durable, committed, announced, .. } = self;
+        format!("prepared up to {prepared}, durable {durable}, committed {committed}, announced {announced}")
+    }
+
+    /// Whether shutdown has not begun.
+    pub fn is_accepting(&self) -> bool {
+        self.is_accepting
+    }
+
+    pub fn stop_accepting(&mut self) {
+        self.is_accepting = false;
+    }
+
+    /// Whether the log can take a write that the server could also retry later.
+    pub fn has_room(&self) -> bool {
+        self.is_accepting && self.log.room() == LogRoom::Free
+    }
+
+    /// Whether the log is temporarily unable to take writes.
+    pub fn lacks_room(&self) -> bool {
+        self.is_accepting && self.log.room() == LogRoom::Soon
+    }
+
+    /// Whether writes must be rejected. A log on another executor may have become temporarily full since `lacks_room`
+    /// was checked; the write is then ordered anyway and waits at the log.
+    pub fn refuses_writes(&self) -> bool {
+        !self.is_accepting || self.log.room() == LogRoom::Out
+    }
+
+    /// Whether too many bytes wait for a sync. The bound is a quarter of the log's own, so that requests already
+    /// received always fit.
+    pub fn is_behind(&self) -> bool {
+        self.logged_bytes - self.synced_bytes > self.behind_bytes
+    }
+
+    /// Makes a leader's first transaction follow `start`.
+    pub fn begin_epoch(&mut self, start: Zxid) {
+        assert!(self.outstanding.is_empty(), "a leader begins with everything applied");
+        self.prepared = start;
+    }
+
+    /// Queues a transaction until it commits, and charges the work of preparing or decoding it.
+    #[inline]
+    pub fn push(&mut self, committed: Committed) {
+        work::charge(committed.work_units());
+        self.prepared = committed.txn.zxid;
+        self.outstanding.push_back(committed);
+    }
+
+    /// Counts an entry that was given to the log.
+    pub fn on_logged(&mut self, entry_len: usize) {
+        self.logged_bytes += entry_len as u64;
+        self.snapshots.count(1, entry_len as u64);
+    }
+
+    pub fn on_synced(&mut self, synced_bytes: u64) {
+        assert!(synced_bytes <= self.logged_bytes, "more bytes are durable than were written");
+        self.synced_bytes = synced_bytes;
+    }
+
+    /// Commits what a standalone server has on disk.
+    pub fn commit_durable(&mut self, upto: Zxid) {
+        assert!(upto <= self.prepared, "the disk confirmed {upto}, but only {} was prepared", self.prepared);
+        self.durable = self.durable.max(upto);
+        self.commit(upto);
+    }
+
+    pub fn commit(&mut self, upto: Zxid) {
+        self.committed = self.committed.max(upto);
+    }
+
+    /// Sends this turn's entries to the log.
+    pub fn dispatch(&mut self) {
+        self.log.dispatch();
+        if !self.force_sync && self.durable < self.prepared {
+            // With `forceSync=no`, a transaction in memory is treated as durable. Any crash can lose it.
+            self.commit_durable(self.prepared);
+            self.backlog.notify();
+        }
+    }
+
+    /// Iterates over the transactions that are committed but not yet announced.
+    pub fn committed_txns(&self) -> impl Iterator<Item = &Committed> + Clone {
+        self.outstanding.iter().take_while(|next| next.txn.zxid <= self.committed)
+    }
+
+    /// Takes the next transaction to announce.
+    #[inline]
+    pub fn pop_committed(&mut self) -> Option<Committed> {
+        let next = self.outstanding.pop_front_if(|next| next.txn.zxid <= self.committed)?;
+        assert!(next.txn.zxid > self.announced, "transactions are announced in order, once");
+        self.announced = next.txn.zxid;
+        Some(next)
+    }
+
+    pub fn shrink_if_empty(&mut self) {
+        if self.outstanding.is_empty() {
+            self.outstanding.shrink_to(OUTSTANDING_KEPT_MAX);
+        }
+    }
+
+    /// Applies a transaction and returns true, unless a frontend shares the tree.
+    #[inline]
+    pub fn apply(&mut self, committed: &Committed) -> bool {
+        let Some(effects) = &mut self.effects else { return false };
+        work::charge(committed.work_units());
+        self.tree.borrow_mut().apply_hashed(&committed.txn, committed.hashes, effects);
+        effects.clear();
+        true
+    }
+
+    /// Sets `/zookeeper/config`, unless a frontend shares the tree.
+    pub fn set_config(&self, (version, text, time): &(Zxid, Arc<str>, i64)) {
+        if self.effects.is_some() {
+            self.tree.borrow_mut().set_config(text, *version, *time);
+        }
+    }
+
+    /// Stops announcing after `last`, and tells the log to remove the later entries.
+    pub fn begin_truncation(&mut self, last: Zxid) {
+        if last < self.committed {
+            self.committed = last.max(self.announced);
+        }
+        let reload = self.tree.borrow().last_zxid() > last;
+        let command = ToLog::Truncate { last, reload };
+        if reload { self.replace_on_disk(command) } else { self.log.post(command) }
+    }
+
+    pub fn on_truncated(&mut self, kept: Zxid) {
+        assert!(self.tree.borrow().last_zxid() <= kept, "a tree that is past the truncation point is reloaded");
+        self.outstanding.retain(|waiting| waiting.txn.zxid <= kept);
+        self.prepared = kept;
+    }
+
+    /// Continues from another state, which is durable.
+    pub fn replace_tree(&mut self, tree: Tree) {
+        let zxid = tree.last_zxid();
+        self.outstanding.clear();
+        self.snapshots.set_durable(zxid);
+        (self.prepared, self.durable, self.committed, self.announced) = (zxid, zxid, zxid, zxid);
+        memory::discard(self.tree.replace(tree));
+    }
+
+    /// Posts a command that replaces the state on disk. Any snapshot being written is abandoned first.
+    pub fn replace_on_disk(&mut self, command: ToLog) {
+        self.snapshots.abandon();
+        self.post_deferred([command]);
+    }
+
+    /// Posts the deferred commands and then `more`, unless a snapshot is still being written.
+    pub fn post_deferred(&mut self, more: impl IntoIterator<Item = ToLog>) {
+        self.deferred.extend(more);
+        if !self.snapshots.is_writing() {
+            self.deferred.drain(..).for_each(|command| self.log.post(command));
+        }
+    }
+
+    /// Whether the log keeps up with the pieces of a leader's snapshot.
+    pub fn takes_state(&self) -> bool {
+        self.deferred.is_empty() && !self.log.is_full()
+    }
+
+    pub fn check(&self) {
+        assert!(self.tree.borrow().last_zxid() <= self.announced, "only announced transactions are applied");
+        assert!(self.announced <= self.committed, "only committed transactions are announced");
+        assert!(self.outstanding.front().is_none_or(|first| first.txn.zxid > self.announced));
+        assert!(self.outstanding.back().is_none_or(|last| last.txn.zxid <= self.prepared));
+    }
+}

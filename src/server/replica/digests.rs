@@ -1,0 +1,174 @@
+//! Finds out which member is wrong when the digests of their trees differ, and makes it replace its tree.
+//!
+//! Every transaction carries the leader's digest. A learner whose own differs reports that, and the leader then polls the
+//! other learners. If a quorum has the same tree, every member with another one is treated as damaged. That can be the
+//! leader itself.
+//!
+//! Invariant: a member gives up its tree only if a quorum without it agrees on another. Otherwise all members keep
+//! serving, and the leader logs an error. ZooKeeper members and earlier builds are not polled.
+//!
+//! Digests are built from cached checksums, so a value that changes in memory causes no difference. The next snapshot
+//! finds it, before another member or the disk gets a copy.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use codec::quorum::PeerPacket;
+use ids::{Millis, Sid};
+use process::shared::Shared;
+use proto::quorum::payload::Capabilities;
+use tree::digest::DigestCheck;
+use tree::tree::Tree;
+use zab::message::LinkId;
+use zab::quorum::QuorumVerifier;
+
+use super::member::Member;
+
+/// How long a poll collects reports, and the interval at which a learner repeats its report.
+const POLL_MS: i64 = 1000;
+/// The minimum interval between errors about polls without a result.
+const ERROR_INTERVAL_MS: i64 = 60_000;
+
+/// The comparison in progress.
+#[derive(Debug, Default)]
+pub struct DigestPoll {
+    /// When the leader's poll ends, or when a learner may report again.
+    ends_at: Millis,
+    /// On the leader: the reports of the running poll, including its own. Empty if there is none.
+    reports: BTreeMap<Sid, DigestCheck>,
+    next_error_at: Millis,
+}
+
+/// This member's tree differs from a quorum's.
+pub struct Diverged;
+
+impl DigestPoll {
+    /// Reports or investigates a difference from the leader's digest, and ends a poll that has no result.
+    pub fn on_tick(&mut self, member: &mut Member, own: DigestCheck) -> Result<(), Diverged> {
+        if member.clock() < self.ends_at {
+            return Ok(());
+        }
+        self.end_poll(member);
+        if own.difference != 0 {
+            self.ends_at = member.clock().plus(POLL_MS);
+            let Some(link) = member.leader_link() else { return self.poll(member, own, None) };
+            send(member, link, &PeerPacket::DigestReport(own));
+        }
+        Ok(())
+    }
+
+    /// Handles a learner's report. One with a difference starts a poll.
+    pub fn on_report(
+        &mut self,
+        member: &mut Member,
+        own: DigestCheck,
+        link: LinkId,
+        check: DigestCheck,
+    ) -> Result<(), Diverged> {
+        match member.learner(link).filter(|learner| learner.is_serving).map(|learner| learner.sid) {
+            Some(sid) if check.difference != 0 || !self.reports.is_empty() => {
+                self.poll(member, own, Some((sid, check)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds a report to the poll, which starts if none is running, and acts on the result so far.
+    fn poll(
+        &mut self,
+        member: &mut Member,
+        own: DigestCheck,
+        report: Option<(Sid, DigestCheck)>,
+    ) -> Result<(), Diverged> {
+        let learners = member.peer().handlers().filter(|(_, learner)| learner.is_serving);
+        let learners: Vec<_> = learners.map(|(link, learner)| (learner.sid, link)).collect();
+        if self.reports.is_empty() {
+            self.ends_at = member.clock().plus(POLL_MS);
+            learners.iter().for_each(|(_, link)| send(member, *link, &PeerPacket::DigestQuery));
+        }
+        self.reports.extend(report.into_iter().chain([(member.me(), own)]));
+        let outliers = outliers(&self.reports, member.config().verifier()).unwrap_or_default();
+        if outliers.contains(&member.me()) {
+            return Err(Diverged);
+        }
+        for (sid, link) in learners.into_iter().filter(|(sid, _)| outliers.contains(sid)) {
+            tracing::error!(
+                member = sid.to_u64(),
+                "a member's tree differs from a quorum's; it will fetch the state again"
+            );
+            self.reports.remove(&sid);
+            member.connections.send(link, &PeerPacket::Diverged);
+        }
+        Ok(())
+    }
+
+    fn end_poll(&mut self, member: &Member) {
+        let reports = std::mem::take(&mut self.reports);
+        let is_undecided = !reports.is_empty() && outliers(&reports, member.config().verifier()).is_none();
+        if is_undecided && member.clock() >= self.next_error_at {
+            self.next_error_at = member.clock().plus(ERROR_INTERVAL_MS);
+            let differing = reports.iter().filter(|(_, check)| check.difference != 0).map(|(sid, _)| sid.to_u64());
+            tracing::error!(
+                members = ?differing.collect::<Vec<u64>>(),
+                "the trees of these members differ from the leader's, and no quorum agrees on one tree, so none is replaced. \
+                 Start the members that are down, or compare the data and wipe the members that are wrong, one at a time"
+            );
+        }
+    }
+}
+
+/// Sends a query or a report, if the peer compares digests.
+pub fn send(member: &mut Member, link: LinkId, packet: &PeerPacket) {
+    if member.connections.supports(link, Capabilities::COMPARES_DIGESTS) {
+        member.connections.send(link, packet);
+    }
+}
+
+/// Returns how this member's trees compare. A frontend on another executor has its own tree, which can be the only wrong one.
+pub fn own_check(tree: &Tree, shared: &Shared) -> DigestCheck {
+    let (check, difference) = (tree.digest_check(), shared.digest_difference.load(Ordering::Relaxed));
+    if check.difference == 0 { DigestCheck { difference, ..check } } else { check }
+}
+
+/// Returns the members whose trees differ from a quorum's, or `None` if no quorum has the same tree.
+fn outliers(reports: &BTreeMap<Sid, DigestCheck>, quorum: &QuorumVerifier) -> Option<Vec<Sid>> {
+    // A member that has not applied the transaction with which the difference began only seems to agree.
+    let since = reports.values().map(|check| check.since).max()?;
+    let difference = |sid: Sid| reports.get(&sid).filter(|check| check.zxid >= since).map(|check| check.difference);
+    let mut differences = reports.keys().filter_map(|sid| difference(*sid));
+    let agreed = differences.find(|value| quorum.is_quorum(|sid| difference(sid) == Some(*value)))?;
+    Some(reports.keys().copied().filter(|sid| difference(*sid).is_some_and(|value| value != agreed)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use ids::Zxid;
+
+    use super::*;
+
+    /// Decides for three voters. A report is the server id, the last zxid, and the difference, which began at zxid 5.
+    fn decide(reports: &[(u64, u64, u64)]) -> Option<Vec<u64>> {
+        let report = |&(sid, zxid, difference): &(u64, u64, u64)| {
+            let since = Zxid::from_u64(if difference == 0 { 0 } else { 5 });
+            (Sid::new(sid), DigestCheck { zxid: Zxid::from_u64(zxid), difference, since })
+        };
+        let quorum = QuorumVerifier::majority([1, 2, 3].map(Sid::new).into());
+        Some(outliers(&reports.iter().map(report).collect(), &quorum)?.into_iter().map(Sid::to_u64).collect())
+    }
+
+    #[test]
+    fn members_that_differ_from_a_quorum_are_outliers() {
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 5, 0)]), Some(vec![2]));
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 8, 7)]), Some(vec![1]), "the leader is the one that differs");
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 0), (4, 9, 7)]), Some(vec![4]), "an observer");
+        assert_eq!(decide(&[(1, 9, 7), (2, 9, 7), (3, 9, 7)]), Some(vec![]), "only the transaction's digest is wrong");
+    }
+
+    #[test]
+    fn without_a_quorum_for_one_tree_there_is_no_decision() {
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7)]), None, "one member has not answered");
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 4, 0)]), None, "one member has not applied the transaction");
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (3, 9, 8)]), None, "all three differ");
+        assert_eq!(decide(&[(1, 9, 0), (2, 9, 7), (4, 9, 0)]), None, "an observer does not vote");
+    }
+}

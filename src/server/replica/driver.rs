@@ -1,0 +1,441 @@
+//! Drives a member's Zab peer: gives it the timers and the log's reports, and executes its actions.
+//!
+//! `packets.rs` gives it the packets of other members, and `terms.rs` changes the role. The other files each own one
+//! part of the work. The driver uses only mailboxes, not sockets or files.
+//!
+//! Invariant: all actions are executed before the next event, so that the role agrees with the peer.
+
+mod election_port;
+mod event_log;
+mod heartbeats;
+mod packets;
+mod receiving;
+mod redial;
+mod sending;
+mod stats;
+mod terms;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use codec::members::read_config;
+use data_dir::snapshot::config_in_tree;
+use ids::{Millis, Zxid};
+use metrics::Metrics;
+use process::shared::Shared;
+use process::signals::{Stop, StopReason};
+use runtime::clock::Now;
+use status::command::FourLetterCommand;
+use status::roles::EnsembleStatus;
+use tree::digest::DigestCheck;
+use tree::tree::Tree;
+use tree::txn::Txn;
+use zab::election_conns::ElectionConnManager;
+use zab::outbox::{Action, CloseReason, Outbox, ZabEvent};
+use zab::peer::Peer;
+
+use super::clients::Clients;
+use super::control::Controls;
+use super::database::Database;
+use super::digests::{self, DigestPoll, Diverged};
+use super::looking::Waiting;
+use super::member::{Member, MemberParts};
+use super::requests::Requests;
+use super::role::Role;
+use super::snapshots::WriteError;
+use crate::link::messages::SocketId;
+use crate::mailbox::messages::{Committed, FromLog, ToLog};
+use election_port::ElectionPort;
+use heartbeats::Heartbeats;
+use receiving::IncomingSnapshot;
+use redial::Redial;
+use sending::{LearnerTransfers, Progress};
+use stats::MemberStats;
+
+/// The timeout for one piece of a snapshot transfer, on both sides.
+///
+/// A stalled learner must be dropped, because only one snapshot is sent at a time, and changes made during it are kept
+/// in memory. A leader that sends nothing for this long is considered lost.
+const PIECE_TIMEOUT_MS: i64 = 10_000;
+
+/// The part of a member's state that no handler of requests needs.
+pub struct DriverState {
+    election: ElectionPort,
+    heartbeats: Heartbeats,
+    redial: Redial,
+    sending: LearnerTransfers,
+    receiving: Option<IncomingSnapshot>,
+    stats: MemberStats,
+    /// Connections whose next packet cannot be handled yet.
+    blocked: Vec<SocketId>,
+    /// The transaction decoded from the packet being handled, for the `Append` action that may follow.
+    staged: Option<Txn>,
+    /// Whether the member lists with which the peer started have been applied.
+    has_started: bool,
+    is_stopping: bool,
+    /// Whether it has left the ensemble for shutdown. It then handles no more packets, because its log is about to end.
+    has_resigned: bool,
+    first_counter: u32,
+    tick_ms: i64,
+    read_only_after_ms: Option<i64>,
+    stop: Stop,
+    shared: Arc<Shared>,
+}
+
+impl DriverState {
+    pub fn new(parts: &MemberParts, shared: Arc<Shared>, now: Millis) -> DriverState {
+        DriverState {
+            election: ElectionPort::new(parts, now),
+            heartbeats: Heartbeats::new(&parts.limits, now),
+            redial: Redial::default(),
+            sending: LearnerTransfers::default(),
+            receiving: None,
+            stats: MemberStats::default(),
+            blocked: Vec::new(),
+            staged: None,
+            has_started: false,
+            is_stopping: false,
+            has_resigned: false,
+            first_counter: parts.first_counter,
+            tick_ms: parts.limits.tick_ms,
+            read_only_after_ms: parts.read_only_after_ms,
+            stop: parts.stop.clone(),
+            shared,
+        }
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+}
+
+/// The handler of a member's events. An action may concern any part of the replica.
+pub struct Driver<'a> {
+    pub state: &'a mut DriverState,
+    pub member: &'a mut Member,
+    pub role: &'a mut Role,
+    pub clients: &'a mut Clients,
+    pub db: &'a mut Database,
+    pub controls: &'a mut Controls,
+    pub metrics: &'a mut Metrics,
+    pub now: Now,
+}
+
+impl Driver<'_> {
+    /// Executes the queued actions.
+    pub fn run_actions(&mut self) {
+        while let Some(action) = self.member.next_action() {
+            self.run_action(action);
+        }
+    }
+
+    /// Runs the member's timers.
+    pub fn on_tick(&mut self) {
+        let now = self.now.monotonic;
+        self.advance_clock();
+        self.with_election(ElectionPort::update_looking);
+        self.close_unidentified();
+        self.with_election(ElectionPort::on_tick);
+        self.state.heartbeats.on_tick(self.member, &mut self.state.election, now);
+        self.run_actions();
+        self.dial_leader_if_due();
+        self.drive(|peer, clock, out| peer.on_tick(clock, out));
+        self.while_looking(|waiting| waiting.expire(now));
+        self.controls.expire(&self.clients.frontends, now);
+        self.start_read_only_if_due();
+        self.advance_transfers();
+        self.retry_blocked();
+        self.state.stats.log_changes(self.member, self.metrics, now);
+        self.compare_digests(DigestPoll::on_tick);
+        self.hand_over_if_due();
+    }
+
+    /// Handles the parts of a message from the log that concern only members.
+    pub fn on_log(&mut self, report: FromLog) {
+        match report {
+            FromLog::Durable { upto, .. } => {
+                if upto <= self.member.peer().history().last() {
+                    self.drive(|peer, clock, out| peer.on_durable(upto, clock, out));
+                }
+                self.db.snapshots().set_durable(upto);
+            }
+            FromLog::Saved { snapshot_dir } => {
+                self.db.snapshots().allow(snapshot_dir);
+                self.drive(|peer, clock, out| peer.on_saved(clock, out));
+            }
+            FromLog::Truncated { kept, tree } => self.on_truncated(kept, tree),
+            FromLog::Located { link, located } => self.drive(|peer, _, out| peer.on_located(link, located, out)),
+            FromLog::Read { link, entries } => {
+                let progress =
+                    self.state.sending.on_read(link, entries.unwrap_or_default(), &mut self.member.connections);
+                self.on_progress(progress);
+            }
+            FromLog::StateReady { is_ready } => self.end_receiving(is_ready),
+            FromLog::Reloaded { tree } => self.on_reloaded(*tree),
+            FromLog::Room | FromLog::Failed => {}
+        }
+        self.retry_blocked();
+    }
+
+    /// Flushes the proposals, and sends the encoded packets to the link.
+    pub fn end_turn(&mut self) {
+        self.member.input(|peer, _, out| peer.flush(out));
+        self.run_actions();
+        self.member.connections.flush();
+        self.member.link().dispatch();
+    }
+
+    /// See [`Heartbeats::expiry_horizon`].
+    pub fn expiry_horizon(&mut self) -> Millis {
+        self.state.heartbeats.expiry_horizon(self.member, self.now.monotonic)
+    }
+
+    pub fn status(&mut self, command: FourLetterCommand) -> EnsembleStatus {
+        let status = self.state.stats.status(self.member, self.clients.syncs.len(), self.now.monotonic);
+        if command == FourLetterCommand::Mntr {
+            // The timer may not have sampled a learner since it joined, or since a reset: its series would be missing.
+            stats::record_lag(&status.members, self.metrics);
+        }
+        status
+    }
+
+    /// Stops serving at the next tick, and reloads the tree from disk.
+    pub fn reload_corrupt_tree(&mut self) {
+        let error = WriteError::CorruptTree;
+        tracing::error!("{error}: this member stops serving, and reloads its state from disk. Test this host's memory");
+        self.member.input(|peer, _, _| peer.request_reload());
+        self.while_looking(|waiting| waiting.end_read_only());
+        self.member.alarm.notify();
+    }
+
+    pub fn replace_diverged_tree(&mut self) {
+        tracing::error!(
+            "this member's tree differs from a quorum's: it stops serving, and fetches the state from a leader"
+        );
+        self.state.shared.set_damaged(true);
+        self.db.log().post(ToLog::Damaged);
+        self.drive(|peer, clock, out| peer.on_damage(clock, out));
+    }
+
+    /// Passes an input to the peer and executes the resulting actions.
+    fn drive(&mut self, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
+        self.advance_clock();
+        self.member.input(input);
+        self.run_actions();
+    }
+
+    /// Advances the protocol's clock. The first call applies the lists with which the peer started, which may be newer than
+    /// the configured one. That cannot wait for a tick, because a notification may elect this member at once.
+    fn advance_clock(&mut self) {
+        self.member.advance_clock(self.now);
+        if !std::mem::replace(&mut self.state.has_started, true) {
+            let peer = self.member.peer();
+            let (committed, proposed) = (Arc::clone(peer.config()), peer.electorate().proposed().cloned());
+            self.run_action(Action::Members { committed, proposed });
+            self.run_actions();
+        }
+    }
+
+    /// Runs `act` on the handler of requests, and executes the resulting actions.
+    fn with_requests(&mut self, act: impl FnOnce(&mut Requests<'_>, &mut Controls)) {
+        let Driver { member, role, clients, db, controls, metrics, now, .. } = self;
+        act(&mut Requests { role, clients, db, member: Some(member), metrics, now: *now }, controls);
+        self.run_actions();
+    }
+
+    /// Runs `act` on the election port, and executes the resulting actions.
+    fn with_election(&mut self, act: impl FnOnce(&mut ElectionPort, &mut Member)) {
+        act(&mut self.state.election, self.member);
+        self.run_actions();
+    }
+
+    /// Runs `act` if this member is between two terms.
+    fn while_looking(&mut self, act: impl FnOnce(&mut Waiting<'_>)) {
+        if let Driver { role: Role::Looking(looking), clients, db, member, .. } = self {
+            act(&mut Waiting { looking, clients, db, accepted: member.peer().epochs().accepted });
+        }
+    }
+
+    fn run_action(&mut self, action: Action) {
+        let (state, member) = (&mut *self.state, &mut *self.member);
+        match action {
+            // A member that is stopping must not be elected.
+            Action::Notify { .. } if state.is_stopping => {}
+            Action::Notify { to, notification } => {
+                state.election.drive(member, |conns, clock, out| conns.on_send(to, *notification, clock, out));
+            }
+            Action::ConnectAll => state.election.drive(member, ElectionConnManager::connect_all),
+            Action::Connect { to, link } => self.dial_leader(to, link),
+            Action::Send { link, packet } => self.send(link, packet),
+            Action::Close { link, reason } => self.close_link(link, &reason),
+            Action::Append { zxid, entry } => self.append(zxid, entry),
+            Action::SaveEpochs { epochs, adopt: false } => self.db.log().post(ToLog::Save { epochs, adopt: false }),
+            Action::SaveEpochs { epochs, adopt } => {
+                // The snapshot may contain a later list.
+                member.save_committed_config(self.db.log(), true);
+                self.db.replace_on_disk(ToLog::Save { epochs, adopt });
+            }
+            Action::Truncate { last } => {
+                self.while_looking(|waiting| waiting.on_truncation(last));
+                self.db.begin_truncation(last);
+            }
+            Action::ReceiveSnapshot { link, last } => {
+                self.while_looking(|it| {
+                    it.abandon("this member needs the leader's snapshot, so they would miss events")
+                });
+                self.state.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));
+            }
+            Action::Reload => {
+                state.receiving = None;
+                self.while_looking(|waiting| waiting.drop_clients());
+                self.db.replace_on_disk(ToLog::Reload);
+            }
+            Action::LookUp { link, zxid } => self.db.log().post(ToLog::Locate { link, zxid }),
+            Action::SendHistory { link, after, upto, as_inform } => {
+                state.sending.send_log(link, after, upto, as_inform, self.db.log())
+            }
+            Action::SendSnapshot { link } => {
+                state.sending.queue_snapshot(link);
+                self.advance_transfers();
+            }
+            Action::Members { committed, proposed } => {
+                member.save_committed_config(self.db.log(), false);
+                member.set_config(&committed);
+                state
+                    .election
+                    .drive(member, |conns, clock, out| conns.on_config(&committed, proposed.as_deref(), clock, out));
+            }
+            Action::Deliver { upto } if self.role.is_serving() => self.db.commit(upto),
+            Action::Deliver { upto } => self.while_looking(|waiting| waiting.deliver(upto)),
+            Action::Confirmed { round } => self.with_requests(|requests, _| requests.on_confirmed(round)),
+            Action::Pause => self.pause(),
+            Action::Refuse { leader, ours, theirs } => self.refuse_to_join(event_log::refusal(leader, ours, theirs)),
+            Action::KeepRestoredData { leader } => self.refuse_to_join(event_log::restored_data_refusal(leader)),
+            Action::KeepOldData { leader } => self.refuse_to_join(event_log::old_data_refusal(leader)),
+            Action::Stand(standing) => self.set_standing(standing),
+            Action::Tell(event) => self.on_event(&event),
+        }
+    }
+
+    fn on_event(&mut self, event: &ZabEvent) {
+        self.state.stats.on_event(event, self.member, self.metrics);
+        if let ZabEvent::Healed = event {
+            self.state.shared.set_damaged(false);
+        }
+        event_log::log_event(event);
+        if let ZabEvent::Elected { .. } = event {
+            self.while_looking(|waiting| waiting.end_read_only());
+        }
+    }
+
+    fn refuse_to_join(&self, reason: String) {
+        self.state.stop.set(StopReason::DataDirectory(reason));
+    }
+
+    /// Appends a proposal to the log, whether it is our own or the leader's. It then waits for its commit.
+    fn append(&mut self, zxid: Zxid, entry: Bytes) {
+        if let Some(txn) = self.state.staged.take() {
+            assert_eq!(txn.zxid, zxid, "a packet leads to one entry");
+            self.db.push(Committed::new(txn, None, None, self.now.instant));
+        } else {
+            assert!(self.role.leads(), "a learner appends only transactions that it received in a packet");
+        }
+        if read_config(&entry).is_some() {
+            self.member.save_committed_config(self.db.log(), true);
+        }
+        let entry_len = entry.len();
+        self.db.log().post(ToLog::Entry { zxid, bytes: entry });
+        self.db.on_logged(entry_len);
+    }
+
+    fn compare_digests(
+        &mut self,
+        step: impl FnOnce(&mut DigestPoll, &mut Member, DigestCheck) -> Result<(), Diverged>,
+    ) {
+        let own = digests::own_check(&self.db.tree().borrow(), &self.state.shared);
+        if let Some(Err(Diverged)) = self.role.term().map(|term| step(&mut term.digests, self.member, own)) {
+            self.replace_diverged_tree();
+        }
+    }
+
+    /// Posts deferred commands, checks transfers for timeouts, and starts the next transfer.
+    fn advance_transfers(&mut self) {
+        self.db.post_deferred([]);
+        self.on_progress(self.state.sending.check_timeout(self.member.clock()));
+        if let Some(snapshot) = &mut self.state.receiving
+            && let Some((link, for_ms)) = snapshot.check_timeout(self.db, self.member.clock())
+        {
+            self.on_progress(Progress::Failed(link, CloseReason::Silent { for_ms }));
+        }
+        if self.state.receiving.take_if(|snapshot| snapshot.is_lost(&self.member.connections)).is_some() {
+            self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
+        }
+        let progress = self.state.sending.begin_next(self.member, self.db);
+        self.on_progress(progress);
+    }
+
+    /// Reports the progress of a transfer to the peer.
+    fn on_progress(&mut self, progress: Progress) {
+        match progress {
+            Progress::Pending => {}
+            Progress::Idle(link) => self.drive(|peer, _, out| peer.on_drained(link, out)),
+            Progress::LogSent(link, last) => self.drive(|peer, _, out| peer.on_history_sent(link, last, out)),
+            Progress::SnapshotSent(link, zxid) => {
+                self.drive(|peer, _, out| peer.on_snapshot_sent(link, zxid, out));
+                self.advance_transfers();
+            }
+            Progress::Failed(link, reason) => {
+                self.close_link(link, &reason);
+                self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
+            }
+            Progress::CorruptTree => self.reload_corrupt_tree(),
+        }
+    }
+
+    /// Called when the log has stored the leader's snapshot, or has failed to.
+    fn end_receiving(&mut self, is_stored: bool) {
+        let Some(snapshot) = self.state.receiving.take() else { return };
+        let tree = snapshot.end(&mut self.member.connections).filter(|_| is_stored);
+        let last = tree.as_ref().map(Tree::last_zxid);
+        if let Some(tree) = tree {
+            tracing::info!(zxid = %tree.last_zxid(), znodes = tree.node_count(), "received the leader's snapshot");
+            self.replace_tree(tree);
+        }
+        self.drive(|peer, clock, out| peer.on_snapshot(last, clock, out));
+    }
+
+    fn on_truncated(&mut self, kept: Option<Zxid>, tree: Option<Box<Tree>>) {
+        self.db.snapshots().allow(None);
+        if let Some(kept) = kept {
+            tracing::info!(%kept, "truncated the log to match the leader's");
+            match tree {
+                Some(tree) => self.replace_tree(*tree),
+                None => self.db.on_truncated(kept),
+            }
+        }
+        self.drive(|peer, clock, out| peer.on_truncated(kept, clock, out));
+    }
+
+    fn on_reloaded(&mut self, tree: Tree) {
+        self.db.snapshots().allow(None);
+        let superseded = self.state.shared.superseded_config.load(Ordering::Relaxed);
+        let (last, seen) = (tree.last_zxid(), config_in_tree(&tree).filter(|seen| seen.version() > superseded));
+        tracing::info!(zxid = %last, "reloaded the state from disk");
+        self.replace_tree(tree);
+        self.drive(|peer, clock, out| {
+            peer.on_config_reloaded(seen, clock, out);
+            peer.on_reloaded(last, clock, out);
+        });
+    }
+
+    /// Replaces the tree here and on every frontend.
+    fn replace_tree(&mut self, tree: Tree) {
+        assert!(!self.role.is_serving() && !self.role.is_read_only(), "clients would see the state change under them");
+        self.state.sending.cancel_snapshot(self.db);
+        self.db.replace_tree(self.clients.frontends.distribute(tree));
+    }
+}
+
+#[cfg(test)]
+mod tests;

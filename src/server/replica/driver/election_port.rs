@@ -1,0 +1,249 @@
+//! The election port: carries notifications between the Zab peer and the connections to other members.
+//!
+//! `zab::election_conns` decides which member connects to which, and `zab::election` interprets the votes. An incoming
+//! connection starts with an initial message that identifies the peer.
+//!
+//! Invariant: a peer's notifications are accepted only on the one connection that was chosen for it. An invalid
+//! notification is dropped. The connection is closed if a length is invalid, or if the initial message or the rest of a
+//! message does not arrive in time.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use codec::election::{encode_notification, to_heartbeat, to_introduction, to_notification};
+use ids::{Epoch, Millis, Sid};
+use proto::election::{Initial, decode_notification, split_initial};
+use proto::frame::{self, Split};
+use zab::election_conns::{DialTiming, ElectionConnAction, ElectionConnId, ElectionConnManager};
+use zab::vote::PeerState;
+
+use crate::link::messages::{FromLink, MemberPort, SocketId, ToLink};
+use crate::replica::member::connections::{IDENTIFY_TIMEOUT_MS, UNIDENTIFIED_MAX};
+use crate::replica::member::{Member, MemberParts};
+
+/// The logged reason if a port keeps accepting connections and closing them.
+pub(super) const HANGS_UP: &str =
+    "connections are accepted and closed without a reply: the member is not ready, or a proxy cannot reach it";
+
+/// The connections of the election port.
+pub struct ElectionPort {
+    manager: ElectionConnManager,
+    connections: BTreeMap<SocketId, ElectionConnection>,
+    /// The election state last reported to the manager.
+    is_looking: bool,
+    /// The timeout of the initial message: `quorumCnxnTimeoutMs`.
+    hello_ms: i64,
+}
+
+/// A message that the port has read and handled.
+pub enum Received {
+    Introduction(Sid),
+    /// The sender, its leader and epoch, and the start of its stall.
+    Heartbeat(Sid, (Sid, Epoch), Millis),
+    Other,
+}
+
+#[derive(Debug, Default)]
+struct ElectionConnection {
+    /// Bytes received but not yet parsed.
+    received: BytesMut,
+    /// Whether the peer is identified: it sent its initial message, or we dialled it.
+    is_introduced: bool,
+    /// Since when we have been waiting for the initial message, or for the rest of a message.
+    waiting_since: Option<Millis>,
+    /// The peer's address, for logs.
+    name: Box<str>,
+    /// The member being dialled, until the connection is established.
+    dialled: Option<Sid>,
+}
+
+impl ElectionPort {
+    pub fn new(parts: &MemberParts, now: Millis) -> ElectionPort {
+        let (mut manager, mut out) = (ElectionConnManager::new(parts.me, DialTiming::default()), Vec::new());
+        manager.on_config(&parts.config, None, now, &mut out);
+        assert!(out.is_empty(), "the initial configuration causes no actions");
+        ElectionPort { manager, connections: BTreeMap::new(), is_looking: false, hello_ms: parts.limits.hello_ms }
+    }
+
+    /// Whether a message from the link role concerns this port.
+    pub fn owns(&self, message: &FromLink) -> bool {
+        use FromLink::{Accepted, Bytes, Closed, Drained, Opened};
+        match message {
+            Accepted { member_port, .. } => *member_port == MemberPort::Election,
+            Opened(id) | Bytes(id, _) | Drained(id) | Closed { socket: id, .. } => self.connections.contains_key(id),
+        }
+    }
+
+    /// Handles such a message. Returns the connection if it has new bytes to [`read`](ElectionPort::read).
+    pub fn on_link(&mut self, member: &mut Member, message: FromLink) -> Option<SocketId> {
+        match message {
+            FromLink::Accepted { socket, from, .. } => {
+                let (name, waiting_since) = (from.to_string().into(), Some(member.clock()));
+                self.connections.insert(socket, ElectionConnection { name, waiting_since, ..Default::default() });
+                // Socket ids are in arrival order, so the first is the oldest.
+                let mut unidentified = self.connections.iter().filter(|(_, connection)| !connection.is_introduced);
+                let (&oldest, _) = unidentified.next().filter(|_| unidentified.count() >= UNIDENTIFIED_MAX)?;
+                self.close(member, oldest);
+            }
+            FromLink::Opened(socket) => {
+                let connection = self.connections.get_mut(&socket)?;
+                let sid = connection.dialled.take()?;
+                if !self.manager.is_hanging_up(sid) {
+                    member.connections.unreached.on_reached(&connection.name);
+                }
+                self.drive(member, |manager, clock, out| manager.on_dialled(sid, conn_of(socket), clock, out));
+            }
+            FromLink::Bytes(socket, bytes) => {
+                member.link().post(ToLink::Taken { socket, len: bytes.len() });
+                self.connections.get_mut(&socket)?.received.extend_from_slice(&bytes);
+                return Some(socket);
+            }
+            FromLink::Drained(socket) => self.drive(member, |manager, _, out| manager.on_written(conn_of(socket), out)),
+            FromLink::Closed { socket, reason } => {
+                let ElectionConnection { name, dialled, .. } = self.connections.remove(&socket)?;
+                tracing::debug!(peer = &*name, "an election connection was closed");
+                if let Some(sid) = dialled {
+                    member.log_unreachable(sid, "election", &name, &reason.to_string());
+                    self.drive(member, |manager, clock, out| manager.on_dial_failed(sid, clock, out));
+                } else {
+                    let sid = self.manager.sid_of(conn_of(socket));
+                    self.drive(member, |manager, clock, out| manager.on_closed(conn_of(socket), clock, out));
+                    member.log_unreachable(
+                        sid.filter(|sid| self.manager.is_hanging_up(*sid))?,
+                        "election",
+                        &name,
+                        HANGS_UP,
+                    );
+                }
+            }
+        }
+        None
+    }
+
+    /// Handles the next message in a connection's buffer, if it is complete.
+    pub fn read(&mut self, member: &mut Member, socket: SocketId) -> Option<Received> {
+        self.try_read(member, socket).unwrap_or_else(|problem| {
+            tracing::error!(peer = &*self.connections[&socket].name, "closing an election connection: {problem}");
+            self.close(member, socket);
+            Some(Received::Other)
+        })
+    }
+
+    /// Closes the connections whose peers did not complete a message in time, and runs the manager's timers.
+    pub fn on_tick(&mut self, member: &mut Member) {
+        let (now, hello_ms) = (member.clock(), self.hello_ms);
+        let is_late = |connection: &ElectionConnection| {
+            let timeout_ms = if connection.is_introduced { IDENTIFY_TIMEOUT_MS } else { hello_ms };
+            connection.waiting_since.is_some_and(|since| now > since.plus(timeout_ms))
+        };
+        while let Some((&socket, _)) = self.connections.iter().find(|(_, connection)| is_late(connection)) {
+            self.close(member, socket);
+        }
+        self.drive(member, ElectionConnManager::on_tick);
+    }
+
+    /// Tells the manager whether an election is running. It keeps its connections open while one is.
+    pub fn update_looking(&mut self, member: &mut Member) {
+        let is_looking = member.peer().election().state() == PeerState::Looking;
+        if std::mem::replace(&mut self.is_looking, is_looking) != is_looking {
+            self.drive(member, |manager, clock, out| manager.on_looking(is_looking, clock, out));
+        }
+    }
+
+    /// Passes an input to the manager and executes the resulting actions.
+    pub fn drive<R>(
+        &mut self,
+        member: &mut Member,
+        input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>) -> R,
+    ) -> R {
+        let mut out = Vec::new();
+        let result = input(&mut self.manager, member.clock(), &mut out);
+        out.into_iter().for_each(|action| self.run_action(member, action));
+        result
+    }
+
+    fn run_action(&mut self, member: &mut Member, action: ElectionConnAction) {
+        match action {
+            ElectionConnAction::Dial { sid, address } => {
+                tracing::debug!(member = sid.to_u64(), "connecting to an election port");
+                let (socket, name, dial) = member.connections.dial(MemberPort::Election, address.host, address.port);
+                let connection = self.connections.entry(socket).or_default();
+                (connection.is_introduced, connection.name, connection.dialled) = (true, name, Some(sid));
+                member.link().post(dial);
+            }
+            ElectionConnAction::Introduce { conn } => self.send(member, conn, |out| member.introduce(out)),
+            ElectionConnAction::Write { conn, notification } => {
+                self.send(member, conn, |out| encode_notification(&notification, out))
+            }
+            ElectionConnAction::Close { conn } => {
+                if let Some((socket, _)) = self.connections.remove_entry(&SocketId::from_u64(conn.0)) {
+                    member.link().post(ToLink::Close { socket, finish: true });
+                }
+            }
+            ElectionConnAction::Reachability { sid, is_reachable } => {
+                tracing::debug!(member = sid.to_u64(), is_reachable, "election port reachability changed");
+                member.input(|peer, clock, out| peer.on_reachable(sid, is_reachable, clock, out));
+            }
+        }
+    }
+
+    fn send(&self, member: &Member, conn: ElectionConnId, encode: impl FnOnce(&mut Vec<u8>)) {
+        let (socket, mut bytes) = (SocketId::from_u64(conn.0), Vec::new());
+        if self.connections.contains_key(&socket) {
+            encode(&mut bytes);
+            member.link().post(ToLink::Send { socket, bytes: bytes.into() });
+        }
+    }
+
+    /// Closes a connection whose peer is silent or violates the protocol.
+    fn close(&mut self, member: &mut Member, socket: SocketId) {
+        let connection = self.connections.remove(&socket).expect("the caller has just found it");
+        tracing::debug!(peer = &*connection.name, "closing an election connection");
+        member.link().post(ToLink::Close { socket, finish: false });
+        self.drive(member, |manager, clock, out| manager.on_closed(conn_of(socket), clock, out));
+    }
+
+    fn try_read(
+        &mut self,
+        member: &mut Member,
+        socket: SocketId,
+    ) -> Result<Option<Received>, Box<dyn std::error::Error>> {
+        let Some(connection) = self.connections.get_mut(&socket) else { return Ok(None) };
+        if !connection.is_introduced {
+            let Initial::Whole { message, len } = split_initial(&connection.received)? else { return Ok(None) };
+            (connection.is_introduced, connection.waiting_since) = (true, None);
+            drop(connection.received.split_to(len));
+            let id = message.sid;
+            let (sid, advertised) = to_introduction(message).ok_or_else(|| format!("{id} is not a valid server id"))?;
+            self.drive(member, |manager, clock, out| manager.on_accepted(conn_of(socket), sid, advertised, clock, out));
+            return Ok(Some(Received::Introduction(sid)));
+        }
+        let since = connection.waiting_since.take().unwrap_or(member.clock());
+        let Split::Frame { body_len } = proto::election::split_notification(&connection.received)? else {
+            connection.waiting_since = (!connection.received.is_empty()).then_some(since);
+            return Ok(None);
+        };
+        let framed = connection.received.split_to(frame::HEADER_LEN + body_len);
+        Ok(Some(self.on_frame(member, conn_of(socket), &framed[frame::HEADER_LEN..])))
+    }
+
+    fn on_frame(&mut self, member: &mut Member, conn: ElectionConnId, body: &[u8]) -> Received {
+        let Some(from) = self.manager.sid_of(conn) else { return Received::Other };
+        let wire = decode_notification(body).ok();
+        if let Some((term, stall)) = wire.as_ref().and_then(to_heartbeat) {
+            return Received::Heartbeat(from, term, stall);
+        }
+        self.manager.on_heard(conn);
+        if let Some(notification) = wire.as_ref().and_then(to_notification) {
+            tracing::debug!(from = from.to_u64(), state = ?notification.state, vote = ?notification.vote, round = notification.round, "received a notification");
+            member.input(|peer, clock, out| peer.on_notification(from, &notification, clock, out));
+        } else {
+            tracing::debug!(from = from.to_u64(), "ignoring an invalid notification");
+        }
+        Received::Other
+    }
+}
+
+fn conn_of(socket: SocketId) -> ElectionConnId {
+    ElectionConnId(socket.to_u64())
+}

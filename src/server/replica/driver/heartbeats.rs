@@ -1,0 +1,109 @@
+//! Prepares the heartbeats that the heartbeat thread sends while this member is stalled, and handles those of others.
+//!
+//! A serving member's *partners* are its leader or its learners, if they run Ringkeeper. At each tick, the member reports
+//! to the link role that it is running, and keeps an election connection to each partner. A partner's heartbeat on that
+//! connection postpones suspicion, like bytes on the quorum connection.
+//!
+//! Invariant: only a stall that began within `suspectAfterMs` of the last bytes on a quorum connection postpones
+//! suspicion, and only until that stall ends or its budget is used up. Later stalls cannot keep a dead connection alive.
+//! The election never sees a heartbeat.
+
+use std::sync::Arc;
+
+use ids::{Epoch, Millis, Sid};
+use zab::message::LinkId;
+use zab::outbox::ServingState;
+use zab::settings::ZabLimits;
+
+use super::election_port::ElectionPort;
+use crate::link::messages::{Heartbeat, Pulse, SocketId, ToLink};
+use crate::link::stalls::{ExpiryDelay, HeartbeatTiming, Stalled};
+use crate::replica::member::Member;
+
+/// A member's heartbeat, and the times of its ticks on the monotonic clock.
+pub struct Heartbeats {
+    /// What the heartbeat thread was last given.
+    prepared: Heartbeat,
+    ticked_at: Millis,
+    expiry: ExpiryDelay,
+    /// The interval between pings to a ZooKeeper learner.
+    java_ping_ms: i64,
+}
+
+impl Heartbeats {
+    pub fn new(limits: &ZabLimits, now: Millis) -> Heartbeats {
+        let timing = HeartbeatTiming::new(limits.heartbeat_ms, limits.suspect_ms, limits.sync_ms);
+        let (term, pulse) = ((Sid::new(0), Epoch::new(0)), Pulse::default());
+        pulse.set(now);
+        let prepared = Heartbeat { sockets: Vec::new(), term, config: Arc::default(), pulse, timing };
+        Heartbeats { prepared, ticked_at: now, expiry: ExpiryDelay::default(), java_ping_ms: limits.tick_ms / 2 }
+    }
+
+    /// Returns the monotonic time up to which sessions may be expired. This is `now`, except during and shortly after a
+    /// stall of the replica or the link, when the reports of active sessions have not arrived yet.
+    pub fn expiry_horizon(&mut self, member: &Member, now: Millis) -> Millis {
+        self.observe_stall(member, now);
+        let has_java = member.peer().handlers().any(|(_, handler)| !handler.is_ringkeeper);
+        self.expiry.horizon(now, if has_java { self.java_ping_ms } else { 0 }, &self.prepared.timing)
+    }
+
+    /// Reports a tick to the link role, and keeps the heartbeat current. Call this before the peer's tick.
+    pub fn on_tick(&mut self, member: &mut Member, election: &mut ElectionPort, now: Millis) {
+        self.observe_stall(member, now);
+        let (partners, handled_at, timing) = (partners(member), self.prepared.pulse.get(), self.prepared.timing);
+        let lag_ms = std::mem::replace(&mut self.ticked_at, now).to_i64() - handled_at.to_i64();
+        member.link().post(ToLink::Tick(self.prepared.pulse.clone(), now));
+        // The learners only seem silent, because the link's executor is not reading. A learner must not excuse its leader
+        // in this way: it would keep serving clients whose sessions the leader expires.
+        let is_link_stalled = !member.link().is_near() && (timing.after_ms..timing.until_ms).contains(&lag_ms);
+        if is_link_stalled && member.leader_link().is_none() {
+            partners.iter().for_each(|(_, link)| self.postpone_suspicion(member, *link, Stalled::OwnLink, handled_at));
+        }
+        let connect = |(sid, _)| election.drive(member, |manager, clock, out| manager.keep_connected(sid, clock, out));
+        let sockets = partners.into_iter().filter_map(connect).map(|conn| SocketId::from_u64(conn.0)).collect();
+        let (prepared, config) = (&mut self.prepared, member.config_text());
+        let (term, sockets) = current_term(member).map_or((prepared.term, Vec::new()), |term| (term, sockets));
+        if prepared.sockets != sockets || prepared.term != term || !Arc::ptr_eq(&prepared.config, config) {
+            (prepared.sockets, prepared.term, prepared.config) = (sockets, term, Arc::clone(config));
+            member.link().post(ToLink::Heartbeat(Box::new(prepared.clone())));
+        }
+    }
+
+    /// Handles a heartbeat that `from` sent during `stall` for the given leader and epoch.
+    pub fn on_heartbeat(&self, member: &mut Member, from: Sid, term: (Sid, Epoch), stall: Millis) {
+        if current_term(member) == Some(term)
+            && let Some((_, link)) = partners(member).into_iter().find(|(sid, _)| *sid == from)
+        {
+            self.postpone_suspicion(member, link, Stalled::Partner, stall);
+        }
+    }
+
+    fn postpone_suspicion(&self, member: &mut Member, link: LinkId, stalled: Stalled, stall: Millis) {
+        let (clock, timing) = (member.clock(), &self.prepared.timing);
+        if member.connections.on_link(link).is_some_and(|it| it.stalls.accepts(stalled, stall, clock, timing)) {
+            member.input(|peer, clock, _| peer.on_read_paused(link, clock));
+        }
+    }
+
+    /// Postpones session expiry if the replica or the link has been stalled until `now`. A link that is stalled for longer
+    /// than `syncLimit` has no learners left to wait for.
+    fn observe_stall(&mut self, member: &Member, now: Millis) {
+        let Heartbeat { pulse, timing, .. } = &self.prepared;
+        let handled_at = Some(pulse.get()).filter(|at| !member.link().is_near() && now <= at.plus(timing.sync_ms));
+        self.expiry.observe(handled_at.unwrap_or(self.ticked_at), now, timing);
+    }
+}
+
+/// Returns the leader and the epoch, while this member serves.
+fn current_term(member: &Member) -> Option<(Sid, Epoch)> {
+    Some((member.peer().leader()?, member.peer().epochs().current))
+}
+
+/// Returns the members that expect this one to respond within `suspectAfterMs`, with their quorum connections.
+fn partners(member: &Member) -> Vec<(Sid, LinkId)> {
+    if let ServingState::Learning { leader, link } = member.standing() {
+        return Vec::from_iter(member.is_leader_ringkeeper.then_some((leader, link)));
+    }
+    let learners = member.peer().handlers().filter(|(_, handler)| handler.is_ringkeeper && handler.is_serving);
+    learners.map(|(link, handler)| (handler.sid, link)).collect()
+}

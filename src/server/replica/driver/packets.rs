@@ -1,0 +1,311 @@
+//! Handles messages from the link role, and passes each packet to the Zab peer or to the handler of requests.
+//!
+//! Invariant: a packet that cannot be handled yet stays buffered, and its connection is not read further. A peer that
+//! sends an invalid packet is disconnected, and the reason is logged.
+//!
+//! The end of a connection is handled after the packets that wait for their slice, because the last one may be a handover. A
+//! blocked connection ends at once and loses its packets, so that a full log cannot hide the loss of the leader.
+//!
+//! Any received bytes show that the peer is alive, so a large packet is not mistaken for silence. If the leader's pings
+//! are stuck after such a packet, or after proposals for which the log has no room, this member sends it unsolicited
+//! pongs.
+
+use codec::quorum::{Direction, PeerPacket};
+use ids::Sid;
+use process::shared::LogRoom;
+use zab::message::{LinkId, Packet};
+use zab::outbox::CloseReason;
+
+use super::Driver;
+use super::election_port::{ElectionPort, HANGS_UP, Received};
+use crate::link::LinkError;
+use crate::link::messages::{FromLink, MemberPort, SocketId};
+use crate::replica::control::wire_id;
+use crate::replica::digests;
+use crate::replica::member::connections::QuorumConnection;
+use crate::replica::role::Role;
+use crate::replica::sessions::pending::Resumption;
+
+/// The minimum interval between unsolicited pongs, in ms. Below the default heartbeat interval, so that a pong follows
+/// every tick.
+const KEEPALIVE_INTERVAL_MS: i64 = 20;
+
+impl Driver<'_> {
+    /// Handles a message from the link role.
+    pub fn on_link(&mut self, message: FromLink) {
+        self.advance_clock();
+        match message {
+            message if self.state.election.owns(&message) => self.on_election_message(message),
+            FromLink::Accepted { socket, from, .. } => {
+                let (link, clock) = self.member.input(|peer, clock, _| (peer.new_link(), clock));
+                let connection =
+                    self.member.connections.add(socket, link, Direction::FromLearner, from.to_string().into());
+                (connection.was_established, connection.unidentified_since) = (true, Some(clock));
+                self.close_unidentified();
+            }
+            FromLink::Opened(socket) => {
+                let Some(connection) = self.member.connections.get_mut(socket) else { return };
+                connection.was_established = true;
+                let (link, name) = (connection.link, connection.name.clone());
+                if !self.state.redial.has_hung_up() {
+                    self.member.connections.unreached.on_reached(&name);
+                }
+                self.drive(|peer, clock, out| peer.on_connected(link, clock, out));
+            }
+            FromLink::Bytes(socket, bytes) => {
+                let clock = self.member.clock();
+                let Some(connection) = self.member.connections.get_mut(socket) else { return };
+                connection.receive(&bytes);
+                connection.stalls.on_received(clock);
+                self.process(socket);
+            }
+            FromLink::Drained(socket) => {
+                let Some(&mut QuorumConnection { link, .. }) = self.member.connections.get_mut(socket) else { return };
+                let progress = self.state.sending.on_drained(link, self.member, self.db);
+                self.on_progress(progress);
+            }
+            FromLink::Closed { socket, reason } => self.on_closed(socket, &reason),
+        }
+        self.with_election(ElectionPort::update_looking);
+    }
+
+    /// Handles the next slice of every connection that has packets left over.
+    pub fn resume_deferred(&mut self) {
+        if self.member.connections.has_deferred() {
+            let ends = self.member.connections.take_deferred(&mut self.state.blocked);
+            self.resume_learners();
+            ends.into_iter().for_each(|end| self.on_link(end));
+        }
+    }
+
+    /// Continues with the connections that had to wait for the held requests, or for their slice.
+    pub fn resume_learners(&mut self) {
+        self.retry_blocked();
+        self.with_election(ElectionPort::update_looking);
+    }
+
+    pub(super) fn retry_blocked(&mut self) {
+        for socket in std::mem::take(&mut self.state.blocked) {
+            self.advance_clock();
+            self.process(socket);
+        }
+    }
+
+    pub(super) fn send(&mut self, link: LinkId, packet: Packet) {
+        let packet = match packet {
+            Packet::Sync => PeerPacket::Sync,
+            Packet::Pong { last } => PeerPacket::Pong { last, touched: self.clients.sessions.take_touched() },
+            packet => PeerPacket::Zab(packet),
+        };
+        self.member.connections.send(link, &packet);
+    }
+
+    /// Connects to the leader's quorum port.
+    pub(super) fn dial_leader(&mut self, to: Sid, link: LinkId) {
+        let Some(address) = self.member.config().member(to).and_then(|spec| spec.addresses.first()).cloned() else {
+            return self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
+        };
+        let (socket, name, dial) = self.member.connections.dial(MemberPort::Quorum, address.host, address.quorum_port);
+        self.member.connections.add(socket, link, Direction::FromLeader, name).sid = Some(to);
+        self.state.redial.dial(to, socket, dial);
+        self.dial_leader_if_due();
+    }
+
+    /// Passes the dial to the link role once its backoff has ended, unless its term has ended first.
+    pub(super) fn dial_leader_if_due(&mut self) {
+        if let Some((socket, command)) = self.state.redial.take_due(self.member.clock())
+            && self.member.connections.get_mut(socket).is_some()
+        {
+            self.member.link().post(command);
+        }
+    }
+
+    /// Closes a link at the protocol's request.
+    pub(super) fn close_link(&mut self, link: LinkId, reason: &CloseReason) {
+        let finish = matches!(reason, CloseReason::HandedOver | CloseReason::Foreign);
+        let Some(connection) = self.member.connections.close(link, finish) else { return };
+        self.state.stats.on_close(connection.sid, reason, self.member.clock());
+        self.state.sending.on_closed(link, self.db);
+    }
+
+    /// Closes the quorum connections whose peers have not identified themselves in time, or exceed the limit. This is logged
+    /// only at debug level, because a peer that does this may do it often.
+    pub(super) fn close_unidentified(&mut self) {
+        while let Some(connection) = self.member.connections.close_unidentified(self.member.clock()) {
+            tracing::debug!(peer = &*connection.name, "closing a quorum connection: the peer did not identify itself");
+            self.on_link_lost(connection.link);
+        }
+    }
+
+    fn on_election_message(&mut self, message: FromLink) {
+        let readable = self.state.election.on_link(self.member, message);
+        self.run_actions();
+        while let Some(received) = readable.and_then(|socket| self.state.election.read(self.member, socket)) {
+            match received {
+                Received::Introduction(sid) => self.state.redial.on_introduced(sid),
+                Received::Heartbeat(from, term, stall) => {
+                    self.state.heartbeats.on_heartbeat(self.member, from, term, stall)
+                }
+                Received::Other => {}
+            }
+            self.run_actions();
+            self.with_election(ElectionPort::update_looking);
+        }
+    }
+
+    /// Handles a quorum connection that was lost or could not be established.
+    fn on_closed(&mut self, socket: SocketId, error: &LinkError) {
+        let Some(connection) = self.member.connections.on_closed(socket, error) else { return };
+        let (address, reason) = (&*connection.name, &*error.to_string());
+        let is_hangup = connection.was_established && self.state.redial.on_closed(socket, self.member.clock());
+        match connection.sid {
+            Some(sid) if is_hangup => self.member.log_unreachable(sid, "quorum", address, HANGS_UP),
+            Some(sid) if !connection.was_established => self.member.log_unreachable(sid, "quorum", address, reason),
+            sid => tracing::info!(peer = sid.map(Sid::to_u64), address, reason, "a quorum connection was closed"),
+        }
+        self.on_link_lost(connection.link);
+    }
+
+    fn on_link_lost(&mut self, link: LinkId) {
+        self.state.sending.on_closed(link, self.db);
+        self.drive(|peer, clock, out| peer.on_closed(link, clock, out));
+    }
+
+    /// Disconnects a peer that sent an invalid packet.
+    fn disconnect_peer(&mut self, link: LinkId, problem: &str) {
+        let Some(QuorumConnection { sid, name, .. }) = self.member.connections.close(link, false) else { return };
+        tracing::error!(peer = sid.map(Sid::to_u64), address = &*name, "disconnecting a member that sent {problem}");
+        self.on_link_lost(link);
+    }
+
+    /// Handles the buffered input of a connection, until it is used up or must wait.
+    fn process(&mut self, socket: SocketId) {
+        while !self.state.has_resigned
+            && let Some(&mut QuorumConnection { link, direction, is_raw, .. }) = self.member.connections.get_mut(socket)
+        {
+            if self.is_blocked(link, direction, is_raw) {
+                if !self.state.blocked.contains(&socket) {
+                    self.state.blocked.push(socket);
+                }
+                return self.keep_alive(link);
+            }
+            let has_read = if is_raw { self.read_snapshot(link) } else { self.read_packet(socket, link) };
+            if !has_read {
+                if self.member.connections.acknowledge(socket) {
+                    self.keep_alive(link);
+                }
+                return;
+            }
+        }
+    }
+
+    /// Whether a connection's next packet must wait, for the protocol or for room in the log.
+    fn is_blocked(&self, link: LinkId, direction: Direction, is_raw: bool) -> bool {
+        let log = self.db.log();
+        match (direction, &*self.role) {
+            _ if is_raw => !self.state.receiving.as_ref().is_some_and(|snapshot| snapshot.takes_more(self.db)),
+            _ if !self.member.peer().takes_packets(link) => true,
+            (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full(),
+            // Requests wait until the new leader has applied its history.
+            (Direction::FromLearner, Role::Looking(looking)) => looking.joined().is_some(),
+            // During a handover, local requests are held but forwarded ones are still processed.
+            (Direction::FromLearner, Role::Leader(term, ..)) => {
+                self.db.lacks_room() || log.is_full() || (!self.clients.held.is_empty() && !term.is_paused)
+            }
+            (Direction::FromLearner, Role::Learner(..) | Role::Standalone(_)) => false,
+        }
+    }
+
+    /// Keeps a connection alive while its input cannot be handled. The peer is not treated as silent, and if it is our
+    /// leader, it gets a pong.
+    fn keep_alive(&mut self, link: LinkId) {
+        self.drive(|peer, clock, _| peer.on_read_paused(link, clock));
+        let (clock, last) = (self.member.clock(), self.member.peer().history().last());
+        if self.member.leader_link() == Some(link)
+            && let Some(connection) = self.member.connections.on_link(link)
+            && clock >= connection.kept_alive_at.plus(KEEPALIVE_INTERVAL_MS)
+        {
+            connection.kept_alive_at = clock;
+            self.send(link, Packet::Pong { last });
+        }
+    }
+
+    /// Handles the buffered bytes of a snapshot. Returns false if there are none.
+    fn read_snapshot(&mut self, link: LinkId) -> bool {
+        let snapshot = self.state.receiving.as_mut().expect("the connection would be blocked otherwise");
+        snapshot.read(link, self.member, self.db).unwrap_or_else(|error| {
+            tracing::error!("cannot decode the leader's snapshot: {error}");
+            self.state.receiving = None;
+            self.drive(|peer, clock, out| peer.on_snapshot(None, clock, out));
+            true
+        })
+    }
+
+    /// Handles the next packet. Returns false if there is none.
+    fn read_packet(&mut self, socket: SocketId, link: LinkId) -> bool {
+        match self.member.connections.get_mut(socket).map_or(Ok(None), QuorumConnection::next_packet) {
+            Ok(Some(packet)) => self.on_packet(link, packet),
+            Ok(None) => return false,
+            Err(problem) => self.disconnect_peer(link, &problem),
+        }
+        true
+    }
+
+    fn on_packet(&mut self, link: LinkId, packet: PeerPacket) {
+        match packet {
+            PeerPacket::Zab(packet) => self.on_zab_packet(link, packet),
+            PeerPacket::Pong { last, touched } => {
+                self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_touched(link, &touched)));
+                self.on_zab_packet(link, Packet::Pong { last });
+            }
+            PeerPacket::Request(_) | PeerPacket::Revalidate { .. } if !self.member.is_serving(link) => {
+                self.disconnect_peer(link, "a request before it was up to date");
+            }
+            PeerPacket::Request(request) => {
+                self.with_requests(|requests, _| _ = requests.leading().map(|mut it| it.on_request(link, &request)));
+            }
+            PeerPacket::Revalidate { session, timeout_ms, moved_after } => {
+                self.with_requests(|it, _| it.on_revalidate(link, Resumption { session, timeout_ms, moved_after }));
+            }
+            PeerPacket::Revalidated { session, is_valid } => {
+                self.with_requests(|requests, _| requests.on_revalidated(session, is_valid))
+            }
+            PeerPacket::Sync => self.with_requests(|requests, _| requests.on_synced()),
+            PeerPacket::Dismiss { session } => self.clients.sessions.evict(session),
+            PeerPacket::Control(envelope) => {
+                let is_from_leader = self.member.leader_link() == Some(link);
+                if (is_from_leader && envelope.to == wire_id(self.member.me())) || self.member.is_serving(link) {
+                    self.with_requests(|requests, controls| controls.route(requests, *envelope));
+                }
+            }
+            PeerPacket::DigestQuery => {
+                let own = digests::own_check(&self.db.tree().borrow(), &self.state.shared);
+                digests::send(self.member, link, &PeerPacket::DigestReport(own));
+            }
+            PeerPacket::DigestReport(check) => {
+                self.compare_digests(|poll, member, own| poll.on_report(member, own, link, check))
+            }
+            PeerPacket::Diverged => self.replace_diverged_tree(),
+        }
+    }
+
+    fn on_zab_packet(&mut self, link: LinkId, packet: Packet) {
+        self.state.stats.on_packet(&packet, self.metrics, self.now.monotonic);
+        if let Packet::Hello(hello) = &packet
+            && let Some(connection) = self.member.connections.on_link(link)
+        {
+            (connection.sid, connection.unidentified_since) = (Some(hello.sid), None);
+        }
+        if let Packet::LeaderInfo { is_ringkeeper, .. } = packet {
+            self.member.is_leader_ringkeeper = is_ringkeeper;
+            self.state.redial.on_reply();
+        }
+        match packet.entry().map(|entry| codec::txn::decode(entry, Some(entry))) {
+            Some(Ok(txn)) => self.state.staged.insert(txn).op.adopt_large_data(),
+            Some(Err(error)) => return self.disconnect_peer(link, &format!("a malformed transaction: {error}")),
+            None => {}
+        }
+        self.drive(|peer, clock, out| peer.on_packet(link, packet, clock, out));
+        self.state.staged = None;
+    }
+}

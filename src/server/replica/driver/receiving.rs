@@ -1,0 +1,130 @@
+//! Receives the leader's snapshot when this member is too far behind to catch up from the log.
+//!
+//! The bytes after SNAP are decoded into a new tree, and also written to a snapshot file in a staged generation. When
+//! both are complete, the new tree replaces the old one.
+//!
+//! Invariant: the current generation on disk changes only when Zab adopts the staged one, together with the epoch. Zab
+//! decides when each step happens.
+
+use bytes::Bytes;
+use codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
+use data_dir::snapshot;
+use ids::{Millis, Zxid};
+use output::cause::with_cause;
+use tree::loader::{SnapshotSource, TreeLoader};
+use tree::snapshot::SnapshotHead;
+use tree::tree::Tree;
+use zab::message::LinkId;
+
+use super::PIECE_TIMEOUT_MS;
+use crate::mailbox::messages::ToLog;
+use crate::replica::database::Database;
+use crate::replica::member::Member;
+use crate::replica::member::connections::QuorumConnections;
+
+/// A snapshot being received.
+pub struct IncomingSnapshot {
+    link: LinkId,
+    zxid: Zxid,
+    decoder: Decoder,
+    loader: Option<TreeLoader>,
+    /// The number of body bytes passed to the log so far.
+    passed: u64,
+    /// The completed tree, while the log makes the file durable.
+    tree: Option<Tree>,
+    /// When bytes last arrived or were last held back, by the protocol's clock.
+    heard_at: Millis,
+}
+
+impl IncomingSnapshot {
+    /// Starts receiving a snapshot on `link`.
+    pub fn begin(link: LinkId, zxid: Zxid, member: &mut Member, db: &mut Database) -> IncomingSnapshot {
+        tracing::info!(%zxid, "receiving a snapshot from the leader");
+        member.connections.on_link(link).iter_mut().for_each(|connection| connection.is_raw = true);
+        db.replace_on_disk(ToLog::BeginState { zxid });
+        let (tree, heard_at) = (db.tree().borrow(), member.clock());
+        let loader = Some(TreeLoader::with_source(SnapshotSource::Leader, tree.seed(), tree.options(), 0));
+        IncomingSnapshot { link, zxid, decoder: Decoder::new(), loader, passed: 0, tree: None, heard_at }
+    }
+
+    /// Whether the snapshot is incomplete, and the log keeps up with it.
+    pub fn takes_more(&self, db: &Database) -> bool {
+        self.tree.is_none() && db.takes_state()
+    }
+
+    /// Handles the buffered bytes of `link`, and puts back those after the end of the stream. Returns false if there are none.
+    pub fn read(&mut self, link: LinkId, member: &mut Member, db: &mut Database) -> Result<bool, String> {
+        assert!(self.takes_more(db), "the connection is blocked until the log has caught up");
+        let clock = member.clock();
+        let Some(connection) = member.connections.on_link(link) else { return Ok(false) };
+        let bytes = connection.take_raw();
+        if bytes.is_empty() || link != self.link {
+            return Ok(false);
+        }
+        self.heard_at = clock;
+        self.decoder.push(&bytes);
+        if !self.decoder.is_done() {
+            db.post_deferred([ToLog::State(self.take_body(&bytes)?)]);
+        }
+        if self.decoder.is_done()
+            && let Some(len) = check_signature(self.decoder.rest()).map_err(|error| with_cause(&error))?
+        {
+            connection.put_back(Bytes::copy_from_slice(&self.decoder.rest()[len..]));
+            db.post_deferred([ToLog::EndState { metadata: self.finish() }]);
+        }
+        Ok(true)
+    }
+
+    /// Returns the link and its silence in ms, if the snapshot has stalled. A connection can fail silently, and Zab does not
+    /// time out the leader during a transfer.
+    pub fn check_timeout(&mut self, db: &Database, now: Millis) -> Option<(LinkId, i64)> {
+        if !self.takes_more(db) {
+            self.heard_at = now;
+        }
+        Some((self.link, now.to_i64() - self.heard_at.to_i64())).filter(|(_, for_ms)| *for_ms > PIECE_TIMEOUT_MS)
+    }
+
+    /// Whether the link has closed before the snapshot was complete.
+    pub fn is_lost(&self, connections: &QuorumConnections) -> bool {
+        self.tree.is_none() && connections.of(self.link).is_none()
+    }
+
+    /// Returns the connection to packets, and returns the tree if it is complete.
+    pub fn end(self, connections: &mut QuorumConnections) -> Option<Tree> {
+        connections.on_link(self.link).iter_mut().for_each(|connection| connection.is_raw = false);
+        self.tree
+    }
+
+    /// Decodes the pushed `bytes` into the tree, and returns the part that belongs to the body.
+    fn take_body(&mut self, bytes: &Bytes) -> Result<Bytes, String> {
+        let loader = self.loader.as_mut().expect("the loader exists until the snapshot is complete");
+
+        let fail = |error: SnapshotError| with_cause(&error);
+        while let Some(item) = self.decoder.next_item().map_err(fail)? {
+            match item {
+                Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
+                Item::Acl { key, list } => loader.acl(key, &list),
+                Item::Node { path, data, acl_key, stat } => {
+                    loader.node(&path, data, acl_key, stat).map_err(|error| error.to_string())?;
+                }
+                Item::End => {}
+            }
+        }
+        let body_len = if self.decoder.is_done() {
+            usize::try_from(self.decoder.decoded_bytes() - self.passed).expect("at most what was pushed")
+        } else {
+            bytes.len()
+        };
+        self.passed += body_len as u64;
+        Ok(bytes.slice(..body_len))
+    }
+
+    /// Completes the tree, and returns the metadata for the snapshot file.
+    fn finish(&mut self) -> Vec<u8> {
+        let tree = self.loader.take().expect("a snapshot is finished only once").finish(self.zxid);
+        let (digest, nodes, sessions) = (tree.digest(), tree.node_count(), tree.sessions().len());
+        let metadata = snapshot::metadata(&SnapshotHead { zxid: self.zxid, digest, sessions, nodes });
+        self.tree = Some(tree);
+        metadata.to_vec()
+    }
+}

@@ -1,0 +1,176 @@
+//! Catches up learners that are far behind, with entries from the log on disk or with a snapshot.
+//!
+//! A snapshot is sent as a SNAP packet, then the tree in pieces as the link accepts them, then the signature. Zab
+//! decides what each learner gets.
+//!
+//! Invariant: only one snapshot is sent at a time, because a tree supports only one traversal at a time.
+
+use std::collections::{HashMap, VecDeque};
+
+use bytes::Bytes;
+use codec::quorum::PeerPacket;
+use codec::snapshot::Encoder;
+use data_dir::snapshot;
+use ids::{Millis, Zxid};
+use tree::snapshot::SnapshotHead;
+use zab::message::{LinkId, Packet};
+use zab::outbox::CloseReason;
+
+use super::PIECE_TIMEOUT_MS;
+use crate::mailbox::messages::ToLog;
+use crate::replica::database::Database;
+use crate::replica::log_port::LogPort;
+use crate::replica::member::Member;
+use crate::replica::member::connections::QuorumConnections;
+
+/// The number of nodes encoded between checks of the piece's length.
+const SLICE_NODES: usize = 8;
+/// The size of a snapshot piece. One piece is in flight at a time.
+const PIECE_BYTES: usize = 512 * 1024;
+
+/// The transfers to learners. Each ends with its link, and those of a new leader begin before its term.
+#[derive(Default)]
+pub struct LearnerTransfers {
+    snapshot: Option<OutgoingSnapshot>,
+    /// Learners that wait for a snapshot.
+    waiting: VecDeque<LinkId>,
+    /// Log reads in progress, by learner.
+    reading: HashMap<LinkId, LogTransfer>,
+}
+
+/// What a step of a transfer has achieved.
+#[must_use]
+pub enum Progress {
+    Pending,
+    /// The link has sent everything, and no transfer waits for it.
+    Idle(LinkId),
+    LogSent(LinkId, Zxid),
+    SnapshotSent(LinkId, Zxid),
+    Failed(LinkId, CloseReason),
+    /// The learner discards the incomplete snapshot when this term ends.
+    CorruptTree,
+}
+
+struct OutgoingSnapshot {
+    link: LinkId,
+    head: SnapshotHead,
+    encoder: Encoder,
+    /// When the piece in flight was sent, by the protocol's clock.
+    sent_at: Millis,
+}
+
+#[derive(Clone, Copy)]
+struct LogTransfer {
+    upto: Zxid,
+    as_inform: bool,
+    /// The zxid after which to continue, once the entries already read have been sent.
+    next: Option<Zxid>,
+}
+
+impl LearnerTransfers {
+    pub fn queue_snapshot(&mut self, link: LinkId) {
+        self.waiting.push_back(link);
+    }
+
+    pub fn check_timeout(&self, now: Millis) -> Progress {
+        match self.snapshot.as_ref().map(|snapshot| (snapshot.link, now.to_i64() - snapshot.sent_at.to_i64())) {
+            Some((link, for_ms)) if for_ms > PIECE_TIMEOUT_MS => Progress::Failed(link, CloseReason::Stuck { for_ms }),
+            _ => Progress::Pending,
+        }
+    }
+
+    /// Starts the next snapshot, unless one is being sent or written. The writer stops soon, so a later tick succeeds.
+    pub fn begin_next(&mut self, member: &mut Member, db: &Database) -> Progress {
+        self.waiting.retain(|link| member.connections.of(*link).is_some());
+        if self.snapshot.is_none() && self.waiting.is_empty() {
+            db.snapshots().give_back();
+        }
+        let next = self.waiting.pop_front_if(|_| self.snapshot.is_none() && db.snapshots().lend());
+        let Some(link) = next else { return Progress::Pending };
+        let head = db.tree().borrow_mut().begin_snapshot();
+        member.connections.send(link, &PeerPacket::Zab(Packet::Snap { last: head.zxid }));
+        let snapshot = OutgoingSnapshot { link, head, encoder: Encoder::new(head.sessions), sent_at: member.clock() };
+        self.send_piece(snapshot, member, db)
+    }
+
+    /// Continues a transfer after all queued bytes of `link` have been sent.
+    pub fn on_drained(&mut self, link: LinkId, member: &mut Member, db: &Database) -> Progress {
+        if let Some(snapshot) = self.snapshot.take_if(|snapshot| snapshot.link == link) {
+            return self.send_piece(snapshot, member, db);
+        }
+        let Some(&LogTransfer { upto, as_inform, next: Some(after) }) = self.reading.get(&link) else {
+            return Progress::Idle(link);
+        };
+        self.send_log(link, after, upto, as_inform, db.log());
+        Progress::Pending
+    }
+
+    /// Cancels the transfers on a closed link.
+    pub fn on_closed(&mut self, link: LinkId, db: &Database) {
+        self.reading.remove(&link);
+        if self.snapshot.as_ref().is_some_and(|snapshot| snapshot.link == link) {
+            self.cancel_snapshot(db);
+        }
+    }
+
+    pub fn cancel_snapshot(&mut self, db: &Database) {
+        if self.snapshot.take().is_some() {
+            db.tree().borrow_mut().cancel_snapshot();
+        }
+    }
+
+    pub fn send_log(&mut self, link: LinkId, after: Zxid, upto: Zxid, as_inform: bool, log: &LogPort) {
+        self.reading.insert(link, LogTransfer { upto, as_inform, next: None });
+        log.post(ToLog::Read { link, after, upto });
+    }
+
+    /// Sends the entries that the log has read for a learner.
+    pub fn on_read(
+        &mut self,
+        link: LinkId,
+        entries: Vec<(Zxid, Bytes)>,
+        connections: &mut QuorumConnections,
+    ) -> Progress {
+        let Some(transfer) = self.reading.remove(&link) else { return Progress::Pending };
+        let Some(&(last, _)) = entries.last() else {
+            // The entries were purged in the meantime. The learner will reconnect and get a snapshot.
+            tracing::warn!("the log no longer has the entries that a learner needs; it must reconnect");
+            return Progress::Failed(link, CloseReason::SyncFailed);
+        };
+        for (zxid, entry) in entries {
+            if transfer.as_inform {
+                connections.send(link, &PeerPacket::Zab(Packet::Inform { zxid, entry }));
+            } else {
+                connections.send(link, &PeerPacket::Zab(Packet::Proposal { zxid, entry }));
+                connections.send(link, &PeerPacket::Zab(Packet::Commit { zxid }));
+            }
+        }
+        if last < transfer.upto {
+            self.reading.insert(link, LogTransfer { next: Some(last), ..transfer });
+        }
+        Progress::LogSent(link, last)
+    }
+
+    fn send_piece(&mut self, mut outgoing: OutgoingSnapshot, member: &mut Member, db: &Database) -> Progress {
+        assert!(self.snapshot.is_none() && db.snapshots().is_lent(), "a tree supports one traversal at a time");
+        let OutgoingSnapshot { link, head, ref mut encoder, .. } = outgoing;
+        loop {
+            let step = db.tree().borrow_mut().snapshot_step(SLICE_NODES, |item| snapshot::encode(item, encoder));
+            if step.is_corrupt {
+                return Progress::CorruptTree;
+            } else if step.done {
+                break;
+            } else if encoder.bytes().len() >= PIECE_BYTES {
+                member.connections.send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
+                encoder.clear();
+                self.snapshot = Some(OutgoingSnapshot { sent_at: member.clock(), ..outgoing });
+                return Progress::Pending;
+            }
+        }
+        encoder.end();
+        encoder.sign();
+        member.connections.send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
+        tracing::info!(zxid = %head.zxid, znodes = head.nodes, "a snapshot was sent to a learner");
+        Progress::SnapshotSent(link, head.zxid)
+    }
+}

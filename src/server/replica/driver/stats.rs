@@ -1,0 +1,168 @@
+//! Ensemble status and metrics for operators.
+//!
+//! The leader tracks the state of each member for `mntr`, and logs every change. Each member also measures how often
+//! and how long it is in an election, syncs with its leader, or is unavailable.
+//!
+//! This is for reporting only. The protocol makes no decisions from it.
+
+use std::collections::BTreeMap;
+
+use ids::{Millis, Sid};
+use metrics::{Counter, Metrics, Sizes, Summary};
+use status::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode};
+use zab::message::Packet;
+use zab::outbox::{CloseReason, ServingState, ZabEvent};
+
+use super::event_log::log_close;
+use crate::replica::member::Member;
+
+/// The interval between checks for changes, in ms.
+const CHECK_INTERVAL_MS: i64 = 100;
+
+/// The minimum interval between warnings about too many concurrent syncs, in ms. A rejected observer retries several
+/// times a second.
+const SYNC_LIMIT_WARNING_INTERVAL_MS: i64 = 10_000;
+
+/// The last logged state of each member, and the monotonic start times of this member's current phases.
+#[derive(Debug, Default)]
+pub struct MemberStats {
+    states: BTreeMap<Sid, MemberState>,
+    /// The learners being synced, and whether each gets a snapshot.
+    syncing: BTreeMap<Sid, bool>,
+    checked_at: Millis,
+    electing_since: Option<Millis>,
+    /// Since when no clients have been served.
+    idle_since: Option<Millis>,
+    /// When the leader started syncing this member with DIFF, TRUNC or SNAP.
+    syncing_since: Option<Millis>,
+    leading_since: Option<Millis>,
+    /// The number of links closed because the peer was silent or made no progress.
+    suspicions: u64,
+    /// The number of learners that this leader dropped for lagging.
+    left_behind: u64,
+    /// When the warning about too many concurrent observer syncs may be logged again.
+    next_sync_warning_at: Millis,
+}
+
+impl MemberStats {
+    /// Returns the ensemble status for `mntr`.
+    pub fn status(&self, member: &Member, pending_syncs: usize, now: Millis) -> EnsembleStatus {
+        EnsembleStatus {
+            quorum_size: member.config().voters().len(),
+            epoch: member.peer().epochs().current.to_u32(),
+            leader: member.peer().leader(),
+            suspicions: self.suspicions,
+            left_behind: self.left_behind,
+            pending_syncs,
+            leads_for_ms: self.leading_since.map(|since| now.to_i64() - since.to_i64()),
+            members: member.members(),
+        }
+    }
+
+    /// Starts timing unavailability if the member has no leader.
+    pub fn on_standing(&mut self, standing: ServingState, now: Millis) {
+        if matches!(standing, ServingState::Idle | ServingState::HandingOver) {
+            self.leading_since = None;
+            self.idle_since.get_or_insert(now);
+        }
+    }
+
+    pub fn on_event(&mut self, event: &ZabEvent, member: &Member, metrics: &mut Metrics) {
+        let now = member.clock_read_at().monotonic;
+        match event {
+            ZabEvent::Looking { .. } => {
+                metrics.count(Counter::Looking, 1);
+                self.electing_since.get_or_insert(now);
+                self.idle_since.get_or_insert(now);
+            }
+            ZabEvent::Elected { .. } => {
+                let since = self.electing_since.take().filter(|_| !member.peer().is_observer());
+                record_duration(metrics, Summary::Election, since, now);
+            }
+            ZabEvent::Healed => metrics.count(Counter::Heals, 1),
+            ZabEvent::Syncing { learner, by, .. } => {
+                let is_snap = *by == "SNAP";
+                self.syncing.insert(*learner, is_snap);
+                metrics.count(if is_snap { Counter::SnapSyncs } else { Counter::DiffSyncs }, 1);
+                self.record_in_flight(is_snap, metrics);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn on_packet(&mut self, packet: &Packet, metrics: &mut Metrics, now: Millis) {
+        match packet {
+            Packet::Diff { .. } | Packet::Trunc { .. } | Packet::Snap { .. } => self.syncing_since = Some(now),
+            Packet::Proposal { .. } => metrics.count(Counter::LearnerProposals, 1),
+            _ => {}
+        }
+    }
+
+    /// Counts and logs a link that this member closes.
+    pub fn on_close(&mut self, peer: Option<Sid>, reason: &CloseReason, now: Millis) {
+        match reason {
+            CloseReason::Behind { .. } => self.left_behind += 1,
+            CloseReason::Silent { .. } | CloseReason::Stuck { .. } => self.suspicions += 1,
+            CloseReason::Crowded { .. } if now < self.next_sync_warning_at => return,
+            CloseReason::Crowded { .. } => self.next_sync_warning_at = now.plus(SYNC_LIMIT_WARNING_INTERVAL_MS),
+            _ => {}
+        }
+        log_close(peer, reason);
+    }
+
+    /// Records the durations that end when the member starts serving clients.
+    pub fn on_serving(&mut self, mode: Mode, metrics: &mut Metrics, now: Millis) {
+        let (idle_since, syncing_since) = (self.idle_since.take(), self.syncing_since.take());
+        record_duration(metrics, Summary::Unavailable, idle_since, now);
+        match mode {
+            Mode::Leader => {
+                (self.leading_since, metrics.proposals) = (Some(now), Sizes::default());
+                record_duration(metrics, Summary::LeaderUnavailable, idle_since, now);
+            }
+            Mode::Observer => record_duration(metrics, Summary::ObserverSync, syncing_since, now),
+            _ => record_duration(metrics, Summary::FollowerSync, syncing_since, now),
+        }
+    }
+
+    /// Logs the members whose state has changed since the last check.
+    pub fn log_changes(&mut self, member: &Member, metrics: &mut Metrics, now: Millis) {
+        if now < self.checked_at.plus(CHECK_INTERVAL_MS) {
+            return;
+        }
+        self.checked_at = now;
+        let members = member.members();
+        if members.is_empty() {
+            self.states.clear();
+        }
+        let is_synced = |sid| members.iter().all(|it| it.sid != sid || it.is_serving || it.state == MemberState::Down);
+        let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
+        synced.into_iter().for_each(|(_, is_snap)| self.record_in_flight(is_snap, metrics));
+        record_lag(&members, metrics);
+        for LearnerStatus { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } in members {
+            let member = sid.to_u64();
+            match state {
+                _ if self.states.insert(sid, state) == Some(state) => {}
+                MemberState::Up => tracing::info!(member, %last, "a member is up"),
+                MemberState::Lagging => tracing::warn!(member, %last, lag_zxids, lag_ms, seen_ms, "a member is behind"),
+                MemberState::Down => tracing::warn!(member, "a member is down"),
+            }
+        }
+    }
+
+    /// Samples the number of syncs in progress. Called whenever one starts or ends.
+    fn record_in_flight(&self, is_snap: bool, metrics: &mut Metrics) {
+        let count = self.syncing.values().filter(|other| **other == is_snap).count();
+        metrics.record(if is_snap { Summary::SnapsInFlight } else { Summary::DiffsInFlight }, count as u64);
+    }
+}
+
+/// Samples how far each connected learner is behind.
+pub fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
+    for learner in members.iter().filter(|member| member.state != MemberState::Down) {
+        metrics.record_learner_lag(learner.sid, learner.lag_zxids, learner.lag_ms.max(0).unsigned_abs());
+    }
+}
+
+fn record_duration(metrics: &mut Metrics, summary: Summary, since: Option<Millis>, now: Millis) {
+    since.iter().for_each(|since| metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs()));
+}

@@ -1,0 +1,204 @@
+//! Begins and ends a member's terms. This is the only place where the role changes.
+//!
+//! A leader hands over when it stops, is drained, or runs out of zxids. Ringkeeper members then keep their clients and
+//! hold their requests. If that fails, or the leader is lost, the clients wait for an election (`looking.rs`).
+//!
+//! Invariant: one member owns a session at any time, because the leader dismisses the previous owner when a session
+//! moves. The next leader can therefore trust each member's claim to its sessions.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use codec::quorum::PeerPacket;
+use ids::Zxid;
+use proto::quorum::payload::Capabilities;
+use status::roles::Mode;
+use zab::origin::EnsembleId;
+use zab::outbox::ServingState;
+
+use super::Driver;
+use crate::mailbox::messages::{ToFrontend, ToReplica};
+use crate::replica::clients::Clients;
+use crate::replica::clients::forwarded::ForwardedOp;
+use crate::replica::digests::DigestPoll;
+use crate::replica::leading::Sequencer;
+use crate::replica::member::ROLL_OVER_AT;
+use crate::replica::requests::Requests;
+use crate::replica::role::{Role, Term};
+use crate::replica::sessions::pending::{Fences, Revalidations};
+
+/// The most sessions claimed in one packet. At 12 bytes each, this stays far below the default packet limit.
+const CLAIMS_PER_PACKET: usize = 4096;
+
+impl Driver<'_> {
+    /// Begins the term once the tree has every transaction that was committed when this member joined the leader. It checks
+    /// the tree, because the frontend may not have applied an announced transaction yet.
+    pub fn begin_term_if_applied(&mut self) {
+        let Role::Looking(looking) = self.role else { return };
+        let applied = self.db.tree().borrow().last_zxid();
+        let Some((_, is_paused)) = looking.joined().filter(|(committed, _)| *committed <= applied) else { return };
+        let suspended = looking.take_suspended();
+        let term = Term { epoch: self.member.peer().epochs().current, is_paused, digests: DigestPoll::default() };
+        let mode = match self.member.standing() {
+            ServingState::Leading { epoch } => self.lead(Term { epoch, ..term }),
+            ServingState::Learning { .. } => self.learn(term),
+            standing => unreachable!("a member that is {standing:?} has not joined a leader"),
+        };
+        self.state.stats.on_serving(mode, self.metrics, self.member.clock_read_at().monotonic);
+        self.serve_as(mode);
+        // The next tick reads the learners whose requests had to wait.
+        self.member.alarm.notify();
+        self.with_requests(|requests, _| repeat_unanswered(requests, suspended));
+    }
+
+    /// Starts a handover before a planned stop, if this member leads.
+    pub fn leave(&mut self) {
+        if self.role.leads() {
+            self.state.is_stopping = true;
+            self.drive(|peer, clock, out| peer.hand_over(true, clock, out));
+        }
+    }
+
+    /// Leaves the ensemble for shutdown. If leadership could not be handed over, it ends here.
+    pub fn resign(&mut self) {
+        self.state.is_stopping = true;
+        self.while_looking(|waiting| waiting.abandon("the server is stopping"));
+        self.drive(|peer, clock, out| peer.resign(clock, out));
+        self.state.has_resigned = true;
+    }
+
+    /// Starts a handover if a drain has asked for it, or the epoch is almost used up.
+    pub(super) fn hand_over_if_due(&mut self) {
+        let successors = self.state.shared.shedding.take_successors();
+        if !successors.is_empty() && self.role.leads() {
+            self.drive(|peer, clock, out| peer.hand_over_to(&successors, clock, out));
+        }
+        if self.role.leads() && !self.role.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
+            tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
+            self.drive(|peer, clock, out| peer.hand_over(false, clock, out));
+        }
+    }
+
+    /// Starts holding client requests, because the leader is about to hand over.
+    pub(super) fn pause(&mut self) {
+        match self.role.term() {
+            Some(term) => term.is_paused = true,
+            None => self.while_looking(|waiting| waiting.pause()),
+        }
+    }
+
+    /// Handles the peer's report that it has joined or left a leader.
+    pub(super) fn set_standing(&mut self, standing: ServingState) {
+        self.member.alarm.notify();
+        self.state.stats.on_standing(standing, self.member.clock_read_at().monotonic);
+        let (before, ended) = (self.member.replace_standing(standing), self.role.end_term());
+        self.while_looking(|waiting| waiting.leave());
+        match (standing, ended) {
+            (ServingState::Idle, _) if before == ServingState::Idle => {}
+            (ServingState::Idle, ended) => self.on_leader_lost(matches!(before, ServingState::Leading { .. }), ended),
+            (ServingState::HandingOver, Some(Role::Leader(_, sequencer, _))) => {
+                self.clients.sessions.on_handed_over(sequencer.tracker(), self.db.committed());
+            }
+            (ServingState::HandingOver, Some(Role::Learner(_, waiting))) => {
+                waiting.disconnect_all(&self.clients.frontends)
+            }
+            (ServingState::HandingOver, _) => {}
+            (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
+                assert!(ended.is_none(), "a term ends before the next one begins");
+                let committed = self.member.peer().history().committed();
+                self.while_looking(|waiting| waiting.join(committed));
+                self.begin_term_if_applied();
+            }
+        }
+    }
+
+    /// Starts read-only mode if there has been no leader for long enough, unless this member's state is damaged.
+    pub(super) fn start_read_only_if_due(&mut self) {
+        if let (Role::Looking(looking), Some(after_ms)) = (&mut self.role, self.state.read_only_after_ms)
+            && self.member.peer().has_usable_state()
+            && self.member.peer().is_looking()
+            && looking.is_read_only_due(after_ms, self.member.clock())
+            && !self.state.is_stopping
+        {
+            self.while_looking(|waiting| waiting.start_read_only());
+            self.serve_as(Mode::ReadOnly);
+        }
+    }
+
+    /// Suspends or disconnects the clients. A deposed leader is usually cut off, so another member serves its clients better.
+    fn on_leader_lost(&mut self, has_led: bool, ended: Option<Role>) {
+        let is_suspended = if let Role::Looking(looking) = self.role { looking.suspension().is_some() } else { false };
+        let leaves = self.state.is_stopping || self.member.config().member(self.member.me()).is_none();
+        if (has_led && !is_suspended) || leaves || self.member.peer().is_damaged() {
+            return self.while_looking(|waiting| waiting.drop_clients());
+        }
+        let (sessions, now) = (self.clients.sessions.len(), self.now.monotonic);
+        if let Some(Role::Learner(_, revalidations)) = ended {
+            // Without fences, any connection may have been abandoned, even one whose write is still in the network.
+            if revalidations.is_unfenced() {
+                tracing::info!(sessions, "closing the clients' connections: the leader ran ZooKeeper");
+                return self.while_looking(|waiting| waiting.drop_clients());
+            }
+            revalidations.disconnect_all(&self.clients.frontends);
+        }
+        self.while_looking(|waiting| waiting.suspend(now));
+    }
+
+    fn lead(&mut self, term: Term) -> Mode {
+        self.db.begin_epoch(Zxid::new(term.epoch, self.state.first_counter));
+        self.clients.sessions.stop_reporting();
+        let sequencer = Sequencer::new(self.db, self.state.tick_ms, self.member.clock_read_at().monotonic);
+        tracing::info!(sessions = sequencer.tracker().len(), "leading");
+        *self.role = Role::Leader(term, sequencer, Fences::default());
+        Mode::Leader
+    }
+
+    /// Becomes a learner, and claims the sessions kept on this member before any of their requests.
+    fn learn(&mut self, term: Term) -> Mode {
+        let last = self.member.peer().history().last();
+        self.clients.sessions.touch_all();
+        for touched in self.clients.sessions.take_touched().chunks(CLAIMS_PER_PACKET) {
+            self.member.send_to_leader(&PeerPacket::Pong { last, touched: touched.to_vec() });
+        }
+        *self.role = Role::Learner(term, Revalidations::new(self.member.is_leader_ringkeeper));
+        if self.member.peer().is_observer() { Mode::Observer } else { Mode::Follower }
+    }
+
+    /// Tells the frontends to accept clients in `mode`.
+    fn serve_as(&self, mode: Mode) {
+        let (member, origin) = (&self.member, self.member.peer().epochs().origin);
+        // Proxies get the ensemble id. Only a leader that stores ids makes its members agree on a tentative one. A leader
+        // does not announce that it stores ids, but every build with this capability does.
+        let stores_ids = |link| member.connections.supports(link, Capabilities::RELAYS_CONTROL);
+        let id =
+            if member.leader_link().map_or(self.role.leads(), stores_ids) { origin.id() } else { origin.decided() };
+        // The first leader after a restore replaces the seed.
+        let id = id.filter(|id| !id.is_seed()).map_or(0, EnsembleId::to_u64);
+        self.state.shared.ensemble_id.store(id, Ordering::Relaxed);
+        let version = Zxid::from_u64(member.config().version());
+        let config = (version, Arc::clone(member.config_text()), member.clock_read_at().wall.to_i64());
+        self.db.set_config(&config);
+        self.clients.frontends.post_to_all(|| ToFrontend::SetMode { mode, config: Some(config.clone()) });
+    }
+}
+
+/// Sends the requests that the previous leader did not execute to the new one, and then those that were `suspended`. Syncs
+/// go first, because a later write must not overtake one.
+fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplica>>) {
+    requests.clients.syncs.take_all().for_each(|waiter| requests.sync(waiter));
+    let Some(suspended) = suspended else { return };
+    for (session, op) in requests.clients.forwarded.take_unanswered() {
+        let Clients { held, sessions, .. } = requests.clients;
+        // If the connection has closed, these requests are rejected like any others from a former owner.
+        match op {
+            ForwardedOp::Write(write) => held.push_back(ToReplica::Write(write)),
+            ForwardedOp::Close { reply_to, cxid } => held.push_back(ToReplica::Close { reply_to, session, cxid }),
+            ForwardedOp::CreateSession { .. } if sessions.owner(session).is_none() => {}
+            ForwardedOp::CreateSession { timeout_ms, .. } => requests.create_session(session, timeout_ms, None),
+        }
+    }
+    let Clients { held, sessions, .. } = requests.clients;
+    tracing::info!(sessions = sessions.len(), repeated = held.len(), "resuming the waiting clients");
+    held.extend(suspended);
+    requests.handle_held();
+}

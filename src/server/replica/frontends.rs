@@ -1,0 +1,84 @@
+//! The replica's mailboxes to the frontends.
+//!
+//! Invariant: no message overtakes a transaction that was announced before it.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use tree::code::Code;
+use tree::tree::Tree;
+
+use crate::mailbox::Outlet;
+use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend};
+use crate::monitor;
+
+/// The mailboxes, by the index of their frontend.
+pub struct Frontends {
+    outlets: Vec<Outlet<ToFrontend>>,
+    /// The announced transactions that have not been posted yet. They are posted as one message.
+    gathered: RefCell<Vec<Committed>>,
+}
+
+impl Frontends {
+    pub fn new(outlets: Vec<Outlet<ToFrontend>>) -> Frontends {
+        Frontends { outlets, gathered: RefCell::default() }
+    }
+
+    pub fn outlets(&self) -> impl Iterator<Item = &Outlet<ToFrontend>> {
+        assert!(self.gathered.borrow().is_empty(), "announced transactions are posted first");
+        self.outlets.iter()
+    }
+
+    #[inline]
+    pub fn gather(&self, committed: Committed) {
+        self.gathered.borrow_mut().push(committed);
+    }
+
+    /// Posts the gathered transactions to every frontend.
+    pub fn post_gathered(&self) {
+        let gathered = &mut *self.gathered.borrow_mut();
+        if !gathered.is_empty() {
+            let batch: Arc<[Committed]> = gathered.drain(..).collect();
+            self.outlets.iter().for_each(|outlet| outlet.post(ToFrontend::Committed(Arc::clone(&batch))));
+        }
+    }
+
+    pub fn post(&self, frontend: u16, message: ToFrontend) {
+        self.post_gathered();
+        self.outlets[usize::from(frontend)].post(message);
+    }
+
+    pub fn post_to_all(&self, message: impl Fn() -> ToFrontend) {
+        monitor::notify(|monitor| monitor.on_broadcast(&message()));
+        self.outlets().for_each(|outlet| outlet.post(message()));
+    }
+
+    pub fn refuse(&self, ReplyTo { origin, request_id }: ReplyTo, code: Code) {
+        self.post(origin.frontend, ToFrontend::Refused { conn: origin.conn, request_id, code });
+    }
+
+    /// Gives up a request without a reply. Its connection closes after the earlier replies.
+    pub fn drop_request(&self, ReplyTo { origin, request_id }: ReplyTo) {
+        self.post(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
+    }
+
+    pub fn disconnect(&self, origin: ClientConn) {
+        self.post(origin.frontend, ToFrontend::Disconnect(origin.conn));
+    }
+
+    /// Closes a connection that no longer owns its session, and releases one of its requests.
+    pub fn reject_former_owner(&self, reply_to: ReplyTo) {
+        self.disconnect(reply_to.origin);
+        self.drop_request(reply_to);
+    }
+
+    /// Gives every frontend a new tree, and returns the replica's copy.
+    pub fn distribute(&self, tree: Tree) -> Tree {
+        monitor::notify(|monitor| monitor.on_tree_replaced(&tree));
+        let tree = Arc::new(tree);
+        for outlet in self.outlets() {
+            outlet.post(if outlet.is_near() { ToFrontend::Replaced } else { ToFrontend::Replace(Arc::clone(&tree)) });
+        }
+        Arc::unwrap_or_clone(tree)
+    }
+}

@@ -1,0 +1,82 @@
+//! Forwards the requests of a follower's or an observer's clients to the leader, where they arrive in `leading.rs`.
+//!
+//! The result of a write returns as a committed transaction, which `requests.rs` matches by session and cxid.
+//!
+//! Invariant: a forwarded write is answered only after its transaction is applied on this member, so the client can
+//! read its own write. If the leader is lost, the next leader's history decides the outcome (`looking.rs`).
+
+use bytes::Bytes;
+use codec::quorum::{ForwardedRequest, PeerPacket};
+use ids::{SessionId, Xid};
+use proto::opcode::OpCode;
+use tree::acl::Identity;
+
+use super::clients::Clients;
+use super::clients::forwarded::ForwardedOp;
+use super::clients::syncs::SyncWaiter;
+use super::member::Member;
+use super::sessions::pending::Revalidations;
+use crate::mailbox::messages::{ReplyTo, ToReplica, Write};
+
+/// The handler of a follower or an observer.
+pub struct Learning<'a> {
+    pub revalidations: &'a mut Revalidations,
+    pub clients: &'a mut Clients,
+    pub member: &'a mut Member,
+}
+
+impl Learning<'_> {
+    /// Handles a write, a close, a sync or a closed connection.
+    pub fn handle(&mut self, message: ToReplica) {
+        match message {
+            ToReplica::Write(Write { reply_to, session, .. }) | ToReplica::Close { reply_to, session, .. }
+                if !self.clients.sessions.is_owner(session, reply_to.origin) =>
+            {
+                self.clients.frontends.reject_former_owner(reply_to);
+            }
+            ToReplica::Write(write) => {
+                self.send(write.session, write.cxid, write.op, write.body.clone(), Some(&write.identities));
+                self.await_result(write.session, ForwardedOp::Write(write));
+            }
+            ToReplica::Close { reply_to, session, cxid } => {
+                self.send(session, cxid, OpCode::CloseSession, Bytes::new(), None);
+                self.await_result(session, ForwardedOp::Close { reply_to, cxid });
+            }
+            ToReplica::Sync { reply_to, session, cxid, body, identities } => {
+                self.send(session, cxid, OpCode::Sync, body, Some(&identities));
+                self.clients.syncs.forwarded.push_back(SyncWaiter::Client(reply_to));
+            }
+            ToReplica::Release { origin, session } => self.clients.sessions.release(session, origin),
+            _ => unreachable!("{message:?} does not depend on the role"),
+        }
+    }
+
+    pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+        self.clients.sessions.report(session, timeout_ms);
+        self.send(session, Xid::new(0), OpCode::CreateSession, timeout_ms.to_be_bytes().to_vec().into(), None);
+        self.await_result(session, ForwardedOp::CreateSession { reply_to, timeout_ms });
+    }
+
+    /// Asks the leader to close a session. ZooKeeper accepts that from any member, and treats it like an expiry.
+    pub fn end_session(&mut self, session: SessionId) {
+        self.send(session, Xid::new(0), OpCode::CloseSession, Bytes::new(), None);
+    }
+
+    /// Sends a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
+    pub fn sync(&mut self, waiter: SyncWaiter) {
+        self.send(SessionId::NONE, Xid::new(0), OpCode::Sync, Bytes::from_static(b"\0\0\0\x01/"), Some(&[]));
+        self.clients.syncs.forwarded.push_back(waiter);
+    }
+
+    fn send(&mut self, session: SessionId, cxid: Xid, op: OpCode, body: Bytes, identities: Option<&[Identity]>) {
+        let (opcode, identities) = (op.to_wire(), identities.map(<[_]>::to_vec));
+        self.member.send_to_leader(&PeerPacket::Request(ForwardedRequest { session, cxid, opcode, body, identities }));
+    }
+
+    fn await_result(&mut self, session: SessionId, op: ForwardedOp) {
+        if !matches!(op, ForwardedOp::CreateSession { .. }) {
+            self.revalidations.set_queued(session, true);
+        }
+        self.clients.forwarded.push(session, op, self.member.clock_read_at().monotonic);
+    }
+}

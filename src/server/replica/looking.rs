@@ -1,0 +1,263 @@
+//! A member between two terms, and what happens to its clients meanwhile.
+//!
+//! After a handover, their requests are simply held. After the loss of the leader, a learner *suspends* them:
+//!
+//! 1. The frontends stop reading, so clients get no replies, not even to pings.
+//! 2. It catches up with the next leader, but applies nothing until a quorum has adopted that leader's history.
+//! 3. It applies that history. Watches fire as usual, and forwarded writes that the history contains get their replies.
+//! 4. It claims its sessions and forwards the remaining requests again (`driver/terms.rs`). The frontends continue.
+//!
+//! When these steps cannot give every client its true answers and events, the connections are closed instead.
+//!
+//! Invariant: a write takes effect at most once. The history of earlier epochs is final once a leader is active, so a
+//! write that is missing from it will never commit. A fence keeps a connection that its client has abandoned from writing.
+//!
+//! With `readonlymode.enabled`, a member that finds no leader serves its last state to clients that allow this. After a
+//! restart that is the whole log, as in ZooKeeper. The mode ends as soon as a leader is elected, whether or not that leader
+//! succeeds, so no client is served while the tree is replaced.
+
+use std::cmp::Reverse;
+
+use ids::{Epoch, Millis, SessionId, Xid, Zxid};
+use tree::txn::Txn;
+
+use super::clients::Clients;
+use super::database::Database;
+use crate::mailbox::messages::{ToFrontend, ToReplica};
+
+/// A client waits for at most its session timeout divided by this. Clients give up after two thirds of the timeout, and
+/// one third may have passed since their last reply.
+const WAITS_PER_TIMEOUT: i64 = 4;
+/// The most transactions that are held back while catching up, in bytes of log entries.
+pub(super) const WITHHELD_MAX_BYTES: u64 = 64 << 20;
+
+/// The state of a member that neither leads nor follows.
+#[derive(Default)]
+pub struct Looking {
+    /// The epoch in which clients were last served.
+    served_epoch: Epoch,
+    /// Whether client requests are held for a handover.
+    is_paused: bool,
+    suspension: Option<Suspension>,
+    /// Set once this member has joined an active leader: the zxid that it must apply before the term begins, and whether
+    /// that leader is already handing over.
+    joined: Option<(Zxid, bool)>,
+    /// When the current election began, by the protocol's clock.
+    electing_since: Option<Millis>,
+    is_read_only: bool,
+}
+
+/// The state of a member whose clients wait for the next leader.
+#[derive(Debug)]
+pub struct Suspension {
+    /// The last transaction that was known to be committed when the leader was lost.
+    committed: Zxid,
+    /// The last transaction that Zab has delivered since then, but that may not be applied yet.
+    withheld: Zxid,
+    /// The replica's total of logged bytes when the leader was lost.
+    logged_bytes: u64,
+    /// When each session's connection is closed, on the monotonic clock. The earliest is last.
+    deadlines: Vec<(Millis, SessionId)>,
+    /// Requests that have not been forwarded yet. Bounded, because the frontends stop reading.
+    requests: Vec<ToReplica>,
+}
+
+impl Looking {
+    /// Returns the state at the end of a term.
+    pub fn after(served_epoch: Epoch, is_paused: bool) -> Looking {
+        Looking { served_epoch, is_paused, ..Looking::default() }
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
+    }
+
+    /// Whether any client may be connected.
+    pub fn has_clients(&self) -> bool {
+        self.is_paused || self.suspension.is_some() || self.is_read_only
+    }
+
+    pub fn joined(&self) -> Option<(Zxid, bool)> {
+        self.joined
+    }
+
+    pub fn suspension(&mut self) -> Option<&mut Suspension> {
+        self.suspension.as_mut()
+    }
+
+    /// Whether `txn`, which matches no forwarded request, was written through another member since the leader was lost.
+    /// This detects a move under a new leader that runs ZooKeeper.
+    pub fn shows_move(&self, txn: &Txn) -> bool {
+        // The server's own transactions, such as the upgrade of a local session, have cxid 0.
+        self.suspension.as_ref().is_some_and(|suspension| txn.zxid > suspension.committed) && txn.cxid != Xid::new(0)
+    }
+
+    /// Whether read-only mode should start, because the election has lasted `after_ms`.
+    pub fn is_read_only_due(&mut self, after_ms: i64, now: Millis) -> bool {
+        now >= self.electing_since.get_or_insert(now).plus(after_ms) && !self.is_read_only
+    }
+
+    /// Returns the requests that arrived during a suspension, or `None` if there is no suspension.
+    pub fn take_suspended(&mut self) -> Option<Vec<ToReplica>> {
+        assert!(!self.is_read_only, "read-only mode ends with the election");
+        self.suspension.take().map(|suspension| suspension.requests)
+    }
+}
+
+impl Suspension {
+    /// Handles a message that a frontend sent before it stopped reading, or a connection that has closed.
+    pub fn hold(&mut self, message: ToReplica, clients: &mut Clients) {
+        match message {
+            ToReplica::Open { reply_to, .. } => clients.frontends.disconnect(reply_to.origin),
+            ToReplica::Resume(request) => clients.frontends.disconnect(request.origin),
+            ToReplica::Release { origin, session } => clients.sessions.release(session, origin),
+            request => self.requests.push(request),
+        }
+    }
+}
+
+/// The handler of a member that waits for its next term.
+pub struct Waiting<'a> {
+    pub looking: &'a mut Looking,
+    pub clients: &'a mut Clients,
+    pub db: &'a mut Database,
+    /// The last epoch that this member has accepted from a leader.
+    pub accepted: Epoch,
+}
+
+impl Waiting<'_> {
+    /// Makes the clients wait, because this member has lost its leader.
+    pub fn suspend(&mut self, now: Millis) {
+        self.looking.is_paused = false;
+        if self.looking.suspension.is_some() {
+            return;
+        }
+        self.clients.forwarded.opening().into_iter().for_each(|session| self.clients.abandon(session));
+        // A request that was already unanswered counts towards the wait.
+        let since = |session| self.clients.forwarded.waiting_since(session).unwrap_or(now);
+        let deadline =
+            |(session, timeout_ms)| (since(session).plus(i64::from(timeout_ms) / WAITS_PER_TIMEOUT), session);
+        let mut deadlines: Vec<(Millis, SessionId)> = self.clients.sessions.timeouts().map(deadline).collect();
+        deadlines.sort_unstable_by_key(|(deadline, session)| Reverse((*deadline, session.to_i64())));
+        if deadlines.is_empty() {
+            return self.drop_clients();
+        }
+        tracing::info!(sessions = deadlines.len(), "keeping the clients connected until there is a new leader");
+        let (committed, logged_bytes, requests) = (self.db.committed(), self.db.logged_bytes(), Vec::new());
+        let mut suspension = Suspension { committed, withheld: committed, logged_bytes, deadlines, requests };
+        std::mem::take(&mut self.clients.held).into_iter().for_each(|message| suspension.hold(message, self.clients));
+        self.looking.suspension = Some(suspension);
+        self.clients.frontends.post_to_all(|| ToFrontend::Suspend);
+    }
+
+    /// Handles Zab's report that the transactions up to `upto` may be applied.
+    ///
+    /// While a member catches up, they are part of the new leader's history but not always committed. Waiting clients
+    /// must not see them before the leader is active.
+    pub fn deliver(&mut self, upto: Zxid) {
+        let Looking { suspension: Some(suspension), joined: None, .. } = self.looking else {
+            return self.db.commit(upto);
+        };
+        suspension.withheld = suspension.withheld.max(upto);
+        if self.db.logged_bytes() - suspension.logged_bytes > WITHHELD_MAX_BYTES {
+            self.abandon("this member is too far behind the new leader");
+        }
+        self.check_epoch();
+    }
+
+    /// Called before the log is truncated after `last`.
+    pub fn on_truncation(&mut self, last: Zxid) {
+        self.check_epoch();
+        if last < self.db.committed() {
+            self.abandon("the leader lacks transactions that they have seen");
+        }
+    }
+
+    /// Called when this member has joined an active leader, which has committed everything up to `committed`.
+    pub fn join(&mut self, committed: Zxid) {
+        self.check_epoch();
+        self.looking.suspension.iter().for_each(|suspension| self.db.commit(suspension.withheld));
+        self.looking.joined = Some((committed, false));
+    }
+
+    /// Called when the joined leader, if any, is gone before this member's term has begun.
+    pub fn leave(&mut self) {
+        self.looking.joined = None;
+    }
+
+    /// Called when the joined leader starts a handover.
+    pub fn pause(&mut self) {
+        self.abandon("the new leader is already handing over");
+        self.looking.is_paused = true;
+        self.looking.joined.iter_mut().for_each(|(_, is_paused)| *is_paused = true);
+    }
+
+    /// Closes the connections that have waited too long, so that their clients can try another member in time.
+    pub fn expire(&mut self, now: Millis) {
+        let Some(suspension) = &mut self.looking.suspension else { return };
+        while let Some((_, session)) = suspension.deadlines.pop_if(|(deadline, _)| *deadline <= now) {
+            self.clients.sessions.evict(session);
+        }
+        if self.clients.sessions.len() == 0 {
+            self.abandon("no client is waiting any more");
+        }
+    }
+
+    pub fn start_read_only(&mut self) {
+        self.abandon("read-only mode is starting");
+        self.looking.is_read_only = true;
+        tracing::warn!("no leader found; serving the last known state to read-only clients");
+    }
+
+    /// Ends read-only mode because the state may be replaced: a leader was elected, or the tree is corrupt.
+    pub fn end_read_only(&mut self) {
+        self.looking.electing_since = None;
+        if std::mem::take(&mut self.looking.is_read_only) {
+            tracing::info!("leaving read-only mode");
+            self.clients.sessions.locals_mut().end_read_only();
+            self.clients.disconnect_all();
+        }
+    }
+
+    /// Closes all client connections, if they are suspended.
+    pub fn abandon(&mut self, reason: &str) {
+        if self.looking.suspension.is_some() {
+            let sessions = self.clients.sessions.len();
+            tracing::info!(sessions, reason, "closing the connections of the waiting clients");
+            self.drop_clients();
+        }
+    }
+
+    /// Closes all client connections and discards their requests.
+    pub fn drop_clients(&mut self) {
+        self.looking.is_paused = false;
+        self.looking.suspension.take().iter().for_each(|suspension| self.db.commit(suspension.withheld));
+        self.clients.disconnect_all();
+    }
+
+    /// Ends the suspension unless the new leader directly follows the one under which the clients were served.
+    fn check_epoch(&mut self) {
+        match self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32()) {
+            Some(0) => self.abandon("the leader is unchanged, and may still execute their unanswered requests"),
+            Some(1) => {}
+            _ => self.abandon("there may have been another leader in between"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_without_a_leader_counts_from_the_last_election_that_ended() {
+        let mut looking = Looking::default();
+        assert_eq!([100, 2099, 2100].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))), [false, false, true]);
+        looking.electing_since = None;
+        assert_eq!([2200, 4200].map(|ms| looking.is_read_only_due(2000, Millis::new(ms))), [false, true]);
+    }
+}

@@ -1,0 +1,299 @@
+//! This server as a member of an ensemble: its Zab peer, the member list, and the connections of the quorum port.
+//!
+//! Handlers give the peer its inputs here. The resulting actions are queued, and `driver.rs` executes them.
+//!
+//! Invariant: the actions of an input are executed in order, and before those that remain from an earlier one.
+
+pub(super) mod connections;
+mod reconfig;
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use codec::members::read_config;
+use codec::quorum::PeerPacket;
+use config::LocalSessions;
+use data_dir::snapshot::config_in_tree;
+use ids::{Millis, SessionId, Sid, Zxid};
+use process::signals::Stop;
+use runtime::clock::Now;
+use runtime::notify::Notify;
+use status::roles::{LearnerStatus, MemberState};
+use tree::tree::Tree;
+use zab::config::{EnsembleConfig, MemberSpec};
+use zab::election::ElectionSettings;
+use zab::electorate::ConfigReader;
+use zab::leader::LearnerHandler;
+use zab::message::LinkId;
+use zab::origin::EnsembleId;
+use zab::outbox::{Action, Epochs, Outbox, ServingState};
+use zab::peer::{Peer, PeerInit};
+use zab::settings::ZabLimits;
+
+use crate::link::messages::ToLink;
+use crate::mailbox::Outlet;
+use connections::QuorumConnections;
+
+/// The most that the protocol's clock advances between two readings. If this process was paused for longer, it was not
+/// listening, so that time must not count as silence of its peers.
+const CLOCK_STEP_MAX_MS: i64 = 100;
+/// The zxid counter at which a leader starts a new epoch, long before the counter overflows.
+pub const ROLL_OVER_AT: u32 = 0xf000_0000;
+
+/// How long a member may be behind before it is reported as lagging, in ms.
+const LAGGING_AFTER_MS: i64 = 500;
+
+/// The settings of a member.
+pub struct MemberParts {
+    /// This member's server id.
+    pub me: Sid,
+    /// The configured member list, which contains this server.
+    pub config: Arc<EnsembleConfig>,
+    /// The newest list that the data shows to be committed. It applies if it is newer than `config`.
+    pub committed: Option<Arc<EnsembleConfig>>,
+    /// Whether dynamic reconfiguration is enabled.
+    pub is_dynamic: bool,
+    /// The minimum number of voters after a reconfiguration.
+    pub voters_min: usize,
+    /// Election timeouts.
+    pub election: ElectionSettings,
+    /// Timeouts and limits for leading and following.
+    pub limits: ZabLimits,
+    /// The epochs recovered from disk.
+    pub epochs: Epochs,
+    /// The maximum packet size: `jute.maxbuffer` plus overhead.
+    pub packet_limits: proto::quorum::Limits,
+    /// The connect timeout in ms.
+    pub dial_timeout_ms: u32,
+    /// Whether new sessions are local sessions.
+    pub local_sessions: LocalSessions,
+    /// How long to look for a leader before serving read-only, in ms. `None` disables read-only mode.
+    pub read_only_after_ms: Option<i64>,
+    /// The first zxid counter of this leader's epochs. Always 0, except in rollover tests.
+    pub first_counter: u32,
+    /// A random ensemble id, used if this member is the first to lead the ensemble.
+    pub new_id: EnsembleId,
+    /// Whether this member may vote without data, as long as no other member has any.
+    pub may_begin: bool,
+    /// Stops the server if its data belongs to a different ensemble.
+    pub stop: Stop,
+    /// The mailbox to the link role.
+    pub link: Outlet<ToLink>,
+}
+
+/// A member of an ensemble.
+pub struct Member {
+    peer: Peer,
+    /// The actions that are not executed yet. The first `new_actions` were added since the last one was taken.
+    actions: VecDeque<Action>,
+    new_actions: usize,
+    /// The state that the peer's executed actions have reported.
+    standing: ServingState,
+    /// The protocol's clock, which counts only time in which this member was running.
+    clock: Millis,
+    clock_read_at: Now,
+    config: Arc<EnsembleConfig>,
+    /// The configuration as stored in `/zookeeper/config`.
+    config_text: Arc<str>,
+    /// This member's entry in the last configuration that had one. It listens on these addresses.
+    own: MemberSpec,
+    voters_min: usize,
+    pub(super) connections: QuorumConnections,
+    /// Whether the last leader that greeted this member runs Ringkeeper.
+    pub(super) is_leader_ringkeeper: bool,
+    /// Notified when the next tick must run immediately.
+    pub(crate) alarm: Rc<Notify>,
+    /// Notified when a new configuration takes effect.
+    pub(crate) config_changed: Rc<Notify>,
+}
+
+impl Member {
+    /// Creates a member with its recovered tree.
+    pub(super) fn new(parts: MemberParts, tree: &Tree, is_damaged: bool, now: Millis) -> Member {
+        let MemberParts { me, election, limits, epochs, first_counter, new_id, may_begin, .. } = parts;
+        let reader: Option<ConfigReader> = parts.is_dynamic.then_some(read_config);
+        let committed = parts.committed.filter(|committed| committed.version() > parts.config.version());
+        let config = committed.unwrap_or_else(|| Arc::clone(&parts.config));
+        let (last, seen) = (tree.last_zxid(), config_in_tree(tree));
+        let mut peer = Peer::new(PeerInit {
+            me,
+            config,
+            seen,
+            reader,
+            election,
+            limits,
+            epochs,
+            last,
+            first_counter,
+            new_id,
+            may_begin,
+        });
+        if is_damaged {
+            peer.start_damaged();
+        }
+        Member {
+            peer,
+            actions: VecDeque::new(),
+            new_actions: 0,
+            standing: ServingState::Idle,
+            clock: now,
+            clock_read_at: Now { monotonic: now, ..Now::read() },
+            config_text: parts.config.to_text().into(),
+            own: parts.config.member(me).expect("the initial configuration contains this server").clone(),
+            config: parts.config,
+            voters_min: parts.voters_min,
+            connections: QuorumConnections::new(parts.packet_limits, parts.link, parts.dial_timeout_ms),
+            is_leader_ringkeeper: false,
+            alarm: Rc::default(),
+            config_changed: Rc::default(),
+        }
+    }
+
+    /// Returns the Zab state machine.
+    pub fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
+    /// Opens the election and quorum ports.
+    pub(crate) fn open_ports(&self) {
+        self.send_hosts_to_link();
+        self.link().post(ToLink::Listen);
+    }
+
+    pub(super) fn me(&self) -> Sid {
+        self.peer.me()
+    }
+
+    pub(super) fn link(&self) -> &Outlet<ToLink> {
+        self.connections.link()
+    }
+
+    pub(super) fn clock(&self) -> Millis {
+        self.clock
+    }
+
+    pub(super) fn clock_read_at(&self) -> Now {
+        self.clock_read_at
+    }
+
+    pub(super) fn advance_clock(&mut self, now: Now) {
+        let passed = now.monotonic.to_i64() - self.clock_read_at.monotonic.to_i64();
+        (self.clock, self.clock_read_at) = (self.clock.plus(passed.clamp(0, CLOCK_STEP_MAX_MS)), now);
+    }
+
+    pub(super) fn time_to_next_tick(&mut self, now: Now) -> Duration {
+        self.advance_clock(now);
+        Duration::from_millis(self.peer.pause_ms(self.clock).unsigned_abs())
+    }
+
+    /// Passes an input to the peer, and queues the resulting actions.
+    pub(super) fn input<R>(&mut self, input: impl FnOnce(&mut Peer, Millis, &mut Outbox) -> R) -> R {
+        let mut out = Outbox::new();
+        let result = input(&mut self.peer, self.clock, &mut out);
+        for action in out {
+            self.actions.insert(self.new_actions, action);
+            self.new_actions += 1;
+        }
+        result
+    }
+
+    pub(super) fn next_action(&mut self) -> Option<Action> {
+        self.new_actions = 0;
+        self.actions.pop_front()
+    }
+
+    pub(super) fn standing(&self) -> ServingState {
+        self.standing
+    }
+
+    pub(super) fn replace_standing(&mut self, standing: ServingState) -> ServingState {
+        std::mem::replace(&mut self.standing, standing)
+    }
+
+    /// Returns the link to the leader, if this member is in sync with one.
+    pub(super) fn leader_link(&self) -> Option<LinkId> {
+        if let ServingState::Learning { link, .. } = self.standing { Some(link) } else { None }
+    }
+
+    pub(super) fn send_to_leader(&mut self, packet: &PeerPacket) {
+        self.connections.send(self.leader_link().expect("a learner has a leader"), packet);
+    }
+
+    /// Returns this leader's view of the learner on `link`.
+    pub(super) fn learner(&self, link: LinkId) -> Option<&LearnerHandler> {
+        self.peer.handlers().find(|(other, _)| *other == link).map(|(_, learner)| learner)
+    }
+
+    /// Whether the learner on `link` is up to date, so that it may forward requests.
+    pub(super) fn is_serving(&self, link: LinkId) -> bool {
+        self.learner(link).is_some_and(|learner| learner.is_serving)
+    }
+
+    pub(super) fn is_ringkeeper(&self, link: LinkId) -> bool {
+        self.learner(link).is_some_and(|learner| learner.is_ringkeeper)
+    }
+
+    /// Tells a Ringkeeper learner that one of its sessions has moved to another member.
+    pub(super) fn dismiss(&mut self, link: LinkId, session: SessionId) {
+        if self.is_ringkeeper(link) {
+            self.connections.send(link, &PeerPacket::Dismiss { session });
+        }
+    }
+
+    /// Whether any learner is a ZooKeeper server, or any member is disconnected and could come back as one.
+    pub(super) fn may_have_java_members(&self) -> bool {
+        let is_ours = |sid: &Sid| self.peer.handlers().any(|(_, handler)| handler.sid == *sid && handler.is_ringkeeper);
+        self.peer.handlers().any(|(_, handler)| !handler.is_ringkeeper)
+            || self.config.members().keys().any(|sid| *sid != self.me() && !is_ours(sid))
+    }
+
+    /// Returns the status of every other member. Empty unless this member is the leader.
+    pub(super) fn members(&self) -> Vec<LearnerStatus> {
+        if !matches!(self.standing, ServingState::Leading { .. }) {
+            return Vec::new();
+        }
+        let history = self.peer.history();
+        let clock = self.clock.to_i64();
+        let handler_of = |sid| self.peer.handlers().map(|(_, handler)| handler).find(|handler| handler.sid == sid);
+        let members = self.config.members();
+        let listed = members.iter().filter(|(sid, _)| **sid != self.me()).map(|(sid, spec)| (*sid, spec.is_observer));
+        // Include learners that are not members yet, so that an operator can see their progress before a reconfig.
+        let joiners = self.peer.handlers().map(|(_, handler)| (handler.sid, handler.is_observer));
+        let status = listed.chain(joiners.filter(|(sid, _)| !members.contains_key(sid))).map(|(sid, is_observer)| {
+            let Some(handler) = handler_of(sid) else { return LearnerStatus::down(sid, is_observer) };
+            // An observer sends no ACKs, so use the last zxid sent to it.
+            let last = if is_observer { handler.sent } else { handler.acked.max(handler.last.min(handler.sent)) };
+            let lag_zxids = lag(last, history.last());
+            let lag_ms = handler.behind_ms(self.clock);
+            let is_behind = !handler.is_serving || handler.is_window_full() || lag_ms > LAGGING_AFTER_MS;
+            LearnerStatus {
+                sid,
+                is_observer,
+                is_joining: !members.contains_key(&sid),
+                is_serving: handler.is_serving,
+                state: if is_behind { MemberState::Lagging } else { MemberState::Up },
+                last,
+                lag_zxids,
+                lag_ms,
+                seen_ms: clock - handler.heard.to_i64(),
+            }
+        });
+        status.collect()
+    }
+
+    /// Logs a failed connection attempt, with throttling. Servers outside the current configuration are not logged.
+    pub(super) fn log_unreachable(&mut self, sid: Sid, port: &str, address: &str, reason: &str) {
+        if self.config.member(sid).is_some() && self.connections.unreached.on_failed(address, reason, self.clock) {
+            let sid = sid.to_u64();
+            tracing::warn!("cannot connect to the {port} port of member {sid}, {address}: {reason}; trying again");
+        }
+    }
+}
+
+/// Returns the number of transactions from `last` to `end`. Across epochs, only those of the later epoch are counted,
+/// because the end of the earlier one is unknown.
+fn lag(last: Zxid, end: Zxid) -> u64 {
+    if last.epoch() == end.epoch() { end.to_u64().saturating_sub(last.to_u64()) } else { u64::from(end.counter()) }
+}

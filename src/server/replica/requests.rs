@@ -1,0 +1,311 @@
+//! Handles the requests of this server's clients in order, and passes each to the handler of the current role.
+//!
+//! Invariant: once a request is held, all later ones are held too.
+
+mod resume;
+
+use ids::{Epoch, SessionId, Zxid};
+use metrics::Metrics;
+use proto::opcode::OpCode;
+use runtime::clock::Now;
+use runtime::work::{self, Slice};
+use tree::code::Code;
+use tree::txn::{Txn, TxnOp};
+
+use super::clients::Clients;
+use super::clients::forwarded::Match;
+use super::clients::syncs::SyncWaiter;
+use super::database::Database;
+use super::leading::{Leading, RequestSource, with_decoded};
+use super::learning::Learning;
+use super::member::Member;
+use super::role::Role;
+use crate::mailbox::messages::{ClientConn, Committed, ReplyTo, ToFrontend, ToReplica, Write};
+
+/// The handler of clients' requests.
+pub struct Requests<'a> {
+    pub role: &'a mut Role,
+    pub clients: &'a mut Clients,
+    pub db: &'a mut Database,
+    /// `None` on a standalone server.
+    pub member: Option<&'a mut Member>,
+    pub metrics: &'a mut Metrics,
+    pub now: Now,
+}
+
+impl Requests<'_> {
+    /// Returns the handler of a standalone server or a leader.
+    #[inline]
+    pub fn leading(&mut self) -> Option<Leading<'_>> {
+        let (is_paused, now) = (self.role.is_paused(), self.now);
+        let Requests { role, clients: Clients { sessions, frontends, .. }, db, member, metrics, .. } = self;
+        let (Role::Standalone(sequencer) | Role::Leader(_, sequencer, _)) = role else { return None };
+        Some(Leading { sequencer, sessions, frontends, db, member: member.as_deref_mut(), metrics, is_paused, now })
+    }
+
+    /// Returns the handler of a follower or an observer.
+    fn learning(&mut self) -> Option<Learning<'_>> {
+        let Role::Learner(_, revalidations) = self.role else { return None };
+        Some(Learning { revalidations, clients: self.clients, member: self.member.as_deref_mut()? })
+    }
+
+    /// Handles a request, or holds it until the log has room or there is a new leader.
+    #[inline]
+    pub fn handle(&mut self, message: ToReplica) {
+        if let Role::Looking(looking) = self.role
+            && let Some(suspension) = looking.suspension()
+        {
+            suspension.hold(message, self.clients);
+        } else if !self.clients.held.is_empty() || self.role.must_hold(self.db) {
+            self.clients.held.push_back(message);
+        } else {
+            self.execute(message);
+        }
+    }
+
+    /// Resumes one slice of the held requests.
+    pub fn handle_held(&mut self) {
+        let slice = Slice::begin();
+        while !self.role.must_hold(self.db)
+            && !slice.is_used_up()
+            && let Some(message) = self.clients.held.pop_front()
+        {
+            work::charge(1);
+            self.execute(message);
+        }
+    }
+
+    /// Restarts the timeout of `session`. Has no effect if it is closing or gone.
+    pub fn touch(&mut self, session: SessionId) {
+        if self.clients.sessions.is_local(session) {
+            self.clients.sessions.locals_mut().tracker_mut().touch(session, self.now.monotonic);
+        } else if let Some(mut leading) = self.leading() {
+            leading.touch(session);
+        } else {
+            self.clients.sessions.touch(session);
+        }
+    }
+
+    /// Ends a session as if it had expired.
+    pub fn end_session(&mut self, session: SessionId) {
+        if self.clients.sessions.is_local(session) {
+            self.clients.sessions.end_local(session);
+        } else if let Some(mut leading) = self.leading() {
+            leading.end_session(session);
+        } else if let Some(mut learning) = self.learning() {
+            learning.end_session(session);
+        }
+    }
+
+    /// Orders or forwards the transaction that creates a session. Without a handshake to answer, the session was local.
+    pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+        if let Some(mut leading) = self.leading() {
+            leading.create_session(timeout_ms, &RequestSource { reply_to, ..RequestSource::by_server(session) });
+        } else if let Some(mut learning) = self.learning() {
+            learning.create_session(session, timeout_ms, reply_to);
+        }
+    }
+
+    /// Starts a sync. A leader adds it to a confirmation round, and a learner forwards it.
+    pub fn sync(&mut self, waiter: SyncWaiter) {
+        let Some(member) = &mut self.member else { return self.complete_sync(waiter) };
+        if self.role.leads() {
+            // If the term has just ended, no round confirms the sync. It is then repeated or discarded with the others.
+            let round = member.input(|peer, _, out| peer.on_own_sync(out)).unwrap_or(u64::MAX);
+            self.clients.syncs.unconfirmed.push_back((round, self.db.prepared(), waiter));
+        } else if let Some(mut learning) = self.learning() {
+            learning.sync(waiter);
+        }
+    }
+
+    /// Called when a quorum has confirmed this leader in `round`.
+    pub fn on_confirmed(&mut self, round: u64) {
+        while let Some((_, upto, waiter)) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.0 <= round) {
+            self.complete_sync_after(upto, waiter);
+        }
+    }
+
+    /// Handles the leader's reply to the oldest forwarded sync. All transactions committed before it have been received.
+    pub fn on_synced(&mut self) {
+        if let Some(waiter) = self.clients.syncs.forwarded.pop_front() {
+            self.complete_sync_after(self.db.committed(), waiter);
+        }
+    }
+
+    /// Finds the request that a committed transaction answers, and applies its effect on sessions.
+    #[inline]
+    pub fn before_announcing(&mut self, committed: &mut Committed) {
+        if self.member.is_some() {
+            self.match_forwarded(committed);
+        }
+        if let Txn { op: TxnOp::CloseSession { .. }, session, .. } = committed.txn {
+            self.clients.sessions.on_closed(session, self.now.monotonic);
+            match self.role {
+                Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) => sequencer.on_closed(session),
+                Role::Learner(_, revalidations) => revalidations.set_queued(session, false),
+                Role::Looking(_) => {}
+            }
+        }
+    }
+
+    /// Completes the syncs and the handshakes that waited for the last announced transaction.
+    #[inline]
+    pub fn after_announcing(&mut self) {
+        let announced = self.db.announced();
+        while let Some((_, waiter)) = self.clients.syncs.applying.pop_front_if(|(upto, _)| *upto <= announced) {
+            self.complete_sync(waiter);
+        }
+        self.clients.sessions.on_announced(announced);
+    }
+
+    fn execute(&mut self, message: ToReplica) {
+        let sessions = &self.clients.sessions;
+        match message {
+            // The client's connection is being closed.
+            _ if !self.role.is_serving() && !self.role.is_read_only() => {}
+            ToReplica::Open { reply_to, timeout_ms, seen } => self.open(reply_to, timeout_ms, seen),
+            ToReplica::Resume(request) => self.resume(request),
+            ToReplica::Close { reply_to, session, .. } if sessions.is_local(session) => {
+                self.close_local(reply_to, session)
+            }
+            ToReplica::Write(write) if sessions.is_local(write.session) => self.write_as_local(write),
+            ToReplica::Sync { reply_to, .. } if self.role.leads() => self.sync(SyncWaiter::Client(reply_to)),
+            message => self.order_or_forward(message),
+        }
+    }
+
+    #[inline]
+    fn order_or_forward(&mut self, message: ToReplica) {
+        if let Some(mut leading) = self.leading() {
+            leading.handle(&message);
+        } else if self.reaches_leader()
+            && let Some(mut learning) = self.learning()
+        {
+            learning.handle(message);
+        }
+    }
+
+    /// Whether a new request can reach the leader. A learner that is stopping forwards none.
+    fn reaches_leader(&self) -> bool {
+        self.role.leads() || self.db.is_accepting()
+    }
+
+    /// Starts a session. A global one exists when its transaction is committed.
+    fn open(&mut self, reply_to: ReplyTo, timeout_ms: i32, seen: Zxid) {
+        let is_local = self.role.is_read_only() || self.clients.sessions.locals().are_enabled();
+        if (!is_local && !self.reaches_leader()) || self.reject_if_ahead(reply_to.origin, seen) {
+            return;
+        }
+        if is_local {
+            let session = self.clients.sessions.create(reply_to.origin);
+            self.clients.sessions.locals_mut().tracker_mut().track(session, timeout_ms, self.now.monotonic);
+            self.clients.sessions.grant_after(None, session, reply_to.origin);
+        } else if !self.leading().is_some_and(|leading| leading.reject_if_unavailable(reply_to)) {
+            let session = self.clients.sessions.create(reply_to.origin);
+            self.create_session(session, timeout_ms, Some(reply_to));
+        }
+    }
+
+    /// Rejects a client that has seen a later zxid than this server has. It must connect to another server.
+    ///
+    /// No transaction has an epoch's first zxid. But a Java leader reports it to clients until the first write, and they
+    /// present it to the next server. It counts as announced once all earlier transactions are.
+    fn reject_if_ahead(&self, origin: ClientConn, seen: Zxid) -> bool {
+        // A member enters an epoch only when its log has all earlier transactions. A serving member has also applied
+        // them, but one without a leader may not have.
+        let is_applied = self.role.is_serving() || self.db.outstanding().is_empty();
+        let epoch_start = if is_applied { Zxid::new(self.epoch(), 0) } else { Zxid::ZERO };
+        let is_ahead = seen.to_wire() > self.db.announced().max(epoch_start).to_wire();
+        if is_ahead {
+            self.clients.frontends.post(origin.frontend, ToFrontend::Ahead { conn: origin.conn, seen });
+        }
+        is_ahead
+    }
+
+    fn epoch(&self) -> Epoch {
+        self.member.as_ref().map_or(Epoch::default(), |member| member.peer().epochs().current)
+    }
+
+    fn close_local(&mut self, ReplyTo { origin, request_id }: ReplyTo, session: SessionId) {
+        if !self.clients.sessions.is_owner(session, origin) {
+            return self.clients.frontends.disconnect(origin);
+        }
+        self.clients.sessions.release(session, origin);
+        self.clients.sessions.end_local(session);
+        self.clients.frontends.post(origin.frontend, ToFrontend::Closed { conn: origin.conn, request_id });
+    }
+
+    /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered first.
+    fn write_as_local(&mut self, write: Write) {
+        let (session, is_refused_anyway) = (write.session, self.role.leads() && self.db.refuses_writes());
+        if self.clients.sessions.is_owner(session, write.reply_to.origin)
+            && !is_refused_anyway
+            && makes_ephemeral(&write)
+        {
+            match self.clients.sessions.locals_mut().upgrade(session) {
+                Some(timeout_ms) => self.create_session(session, timeout_ms, None),
+                // The reply to a multi must identify the failed operation, so the leader rejects it instead.
+                None if write.op == OpCode::Multi => {}
+                None => return self.clients.frontends.refuse(write.reply_to, Code::EphemeralOnLocalSession),
+            }
+        }
+        self.order_or_forward(ToReplica::Write(write));
+    }
+
+    /// Looks for the forwarded request that a transaction answers. If there is none, checks whether the transaction shows
+    /// that a local client has moved.
+    fn match_forwarded(&mut self, Committed { txn, reply_to, .. }: &mut Committed) {
+        let session = txn.session;
+        match self.clients.forwarded.take_match(session, txn.cxid) {
+            // The refusal may be for a late write of the client's previous connection, which had the same cxid.
+            Match::Oldest(request) if is_refused_as_moved(&txn.op) => {
+                self.clients.abandon(session);
+                request.into_iter().for_each(|request| self.clients.frontends.reject_former_owner(request));
+            }
+            Match::Oldest(request) => *reply_to = request,
+            Match::None if txn.is_fence() => self.on_fence(txn),
+            Match::None if matches!(self.role, Role::Looking(looking) if looking.shows_move(txn)) => {
+                self.clients.abandon(session)
+            }
+            Match::None => {}
+            // A client that moves may start its xids again, and a ZooKeeper leader logs no fence.
+            Match::OutOfOrder => {
+                tracing::warn!(%session, "a transaction overtook a forwarded request; closing the client's connection");
+                self.clients.abandon(session);
+            }
+        }
+    }
+
+    /// Answers a sync once everything up to `upto` has been announced.
+    fn complete_sync_after(&mut self, upto: Zxid, waiter: SyncWaiter) {
+        // At the start of an epoch, `upto` is not a transaction, so it cannot be compared with the announced zxid.
+        if self.db.outstanding().front().is_none_or(|next| next.txn.zxid > upto) {
+            return self.complete_sync(waiter);
+        }
+        self.clients.syncs.applying.push_back((upto, waiter));
+    }
+
+    fn complete_sync(&mut self, waiter: SyncWaiter) {
+        match waiter {
+            SyncWaiter::Client(ReplyTo { origin, request_id }) => {
+                self.clients.frontends.post(origin.frontend, ToFrontend::Synced { conn: origin.conn, request_id });
+            }
+            // The backup may have timed out.
+            SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),
+            SyncWaiter::Revalidation(resumption) => self.send_revalidation(resumption),
+        }
+    }
+}
+
+fn makes_ephemeral(write: &Write) -> bool {
+    let may_create = matches!(write.op, OpCode::Create | OpCode::Create2 | OpCode::Multi);
+    may_create && with_decoded(write.op, &write.body, |request, _| request.makes_ephemeral()).unwrap_or(false)
+}
+
+/// A ZooKeeper leader refuses a multi by failing its operations.
+fn is_refused_as_moved(op: &TxnOp) -> bool {
+    match op {
+        TxnOp::Multi(ops) => ops.iter().any(is_refused_as_moved),
+        _ => *op == TxnOp::Error(Code::SessionMoved.to_i32()),
+    }
+}

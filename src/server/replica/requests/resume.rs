@@ -1,0 +1,224 @@
+//! Resumes a session on a new connection. The functions are in the order of these steps:
+//!
+//! 1. A frontend receives the handshake (`frontend/handshake.rs`), and its replica checks it.
+//! 2. A learner asks its leader, with the packet REVALIDATE. A leader or a standalone server goes to the next step.
+//! 3. The leader gives the session to its new owner (`sessions.rs`), dismisses the old one, and orders a fence.
+//! 4. Once the fence is committed, the leader replies. `sessions/pending.rs` keeps the request until then.
+//! 5. The client's member completes the handshake when it has announced the fence.
+//!
+//! A leader rejects requests from a session's former member, but the next leader does not know who owned which session.
+//! The former member may have missed both the dismissal and the end of the old connection, and would then keep that
+//! connection through the election. A *fence* prevents this. It is a failed transaction of the session, with the error
+//! SESSIONMOVED and a cxid that names the new member. ZooKeeper treats it like any failed write.
+//!
+//! Fences also keep a proxy from taking a session back from its client. The proxy may not know that the client has given up
+//! on their connection, and would send its writes after those of the client's next connection. Its request is therefore
+//! refused if the client has resumed the session since the last zxid on the proxy's connection. A standalone server
+//! orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot. They remember a resume in
+//! memory instead. Until the next write, the old and the new connection have seen the same zxid, so neither can be moved.
+//!
+//! Invariant: a session is resumed only after its fence has committed, and never while it is closing. Every member applies the
+//! fence before it serves under a later leader, and closes its connection unless the fence names it. A client that has seen a
+//! lost write cannot resume its session, because it may rely on that write, for example to hold a lock.
+
+use codec::quorum::PeerPacket;
+use ids::{SessionId, Sid, Xid, Zxid};
+use metrics::Counter;
+use tree::code::Code;
+use tree::request::Request;
+use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
+use zab::message::LinkId;
+
+use super::Requests;
+use crate::mailbox::messages::{ClientConn, Resume, ToFrontend};
+use crate::replica::clients::syncs::SyncWaiter;
+use crate::replica::leading::RequestSource;
+use crate::replica::learning::Learning;
+use crate::replica::role::Role;
+use crate::replica::sessions::Owner;
+use crate::replica::sessions::pending::{Fences, Resumption, Revalidated};
+
+impl Requests<'_> {
+    /// Handles the handshake of a client of this server.
+    pub(super) fn resume(&mut self, request: Resume) {
+        let Resume { origin, session, timeout_ms, seen, is_password_right, moved_after } = request;
+        let resumption = Resumption { session, timeout_ms, moved_after };
+        let is_local = self.role.is_read_only() || self.clients.sessions.is_local(session);
+        let is_lost = |seen| !is_local && self.db.tree().borrow().has_lost(seen, self.epoch());
+        if is_password_right && is_lost(seen) {
+            return self.expire_after_loss(origin, session, seen);
+        }
+        // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
+        if moved_after.is_some_and(is_lost) {
+            return self.reject(origin, session);
+        }
+        if (!is_local && !self.reaches_leader()) || self.reject_if_ahead(origin, seen) {
+            return;
+        }
+        if !is_password_right || self.is_superseded(resumption) {
+            return self.reject(origin, session);
+        }
+        let sessions = &mut self.clients.sessions;
+        if is_local && sessions.locals_mut().tracker_mut().renew(session, timeout_ms, self.now.monotonic) {
+            sessions.transfer(session, Owner::Here(origin));
+        } else if let Role::Learner(..) = self.role {
+            return self.ask_leader(origin, resumption);
+        } else if !self.change_owner(resumption, Owner::Here(origin)) {
+            return self.reject(origin, session);
+        }
+        let after = match self.role {
+            Role::Leader(.., fences) => fences.last(),
+            // A client that reconnects and syncs must see all writes of its previous connection that will ever be applied.
+            // In an ensemble, the sync waits for them. A standalone server answers it at once, so the handshake waits.
+            Role::Standalone(_) => {
+                self.db.outstanding().iter().rfind(|it| it.txn.session == session).map(|it| it.txn.zxid)
+            }
+            Role::Looking(_) | Role::Learner(..) => None,
+        };
+        self.clients.sessions.grant_after(after, session, origin);
+    }
+
+    fn ask_leader(&mut self, origin: ClientConn, resumption: Resumption) {
+        let Learning { revalidations, clients, .. } = self.learning().expect("only a learner has a leader to ask");
+        // The old connection's unread requests are older than those that the client may have sent through another
+        // member. Forwarded after the revalidation, they would be accepted out of order.
+        clients.sessions.evict(resumption.session);
+        // A proxy can try another member, instead of waiting for these writes.
+        let is_busy = revalidations.is_unfenced() && clients.forwarded.waiting_since(resumption.session).is_some();
+        if is_busy && resumption.moved_after.is_some() {
+            return clients.frontends.disconnect(origin);
+        }
+        revalidations.push(origin, resumption);
+        // ZooKeeper handles a revalidation ahead of queued requests. It could then accept a write that is older than
+        // those which the session has sent through another member. A sync waits for that queue.
+        match revalidations.may_be_queued(resumption.session) {
+            true => self.sync(SyncWaiter::Revalidation(resumption)),
+            false => self.send_revalidation(resumption),
+        }
+    }
+
+    pub(super) fn send_revalidation(&mut self, Resumption { session, timeout_ms, moved_after }: Resumption) {
+        let Some(Learning { revalidations, member, .. }) = self.learning() else { return };
+        revalidations.set_queued(session, false);
+        let moved_after = moved_after.filter(|_| !revalidations.is_unfenced());
+        member.send_to_leader(&PeerPacket::Revalidate { session, timeout_ms, moved_after });
+    }
+
+    /// Handles a learner's REVALIDATE on the leader. The replies keep their order.
+    pub fn on_revalidate(&mut self, link: LinkId, resumption: Resumption) {
+        self.metrics.count(Counter::Revalidations, 1);
+        if self.leading().is_none_or(|leading| leading.is_leaving(link)) {
+            return;
+        }
+        let is_valid = !self.is_superseded(resumption) && self.change_owner(resumption, Owner::There(link));
+        let reply = Revalidated { link, resumption, is_valid };
+        if !self.fences().is_some_and(|fences| fences.delay(reply)) {
+            self.answer_learner(reply);
+        }
+    }
+
+    /// Gives an open global session to `owner`, and orders a fence. Returns false if this server tracks no such session.
+    ///
+    /// A proxy's move needs no fence if the session stays on its member, or leaves the leader, which closes its own
+    /// connections when it is deposed. A client's own resume always gets one: it may start its xids again, so the writes of
+    /// its previous connection must be finished first. A leader that refuses writes orders a fence only if another member may
+    /// still have the old connection.
+    fn change_owner(&mut self, resumption: Resumption, owner: Owner) -> bool {
+        let (session, is_by_client) = (resumption.session, resumption.moved_after.is_none());
+        let Some(mut leading) = self.leading() else { return false };
+        if !leading.renew(session, resumption.timeout_ms) {
+            return false;
+        }
+        let previous = leading.sessions.transfer(session, owner);
+        let is_safe = previous == Some(owner) || matches!(previous, Some(Owner::Here(_)));
+        let needs_fence = !is_safe || (is_by_client && !leading.db.refuses_writes());
+        if let Some(member) = leading.member.as_mut().filter(|_| needs_fence) {
+            if let Some(Owner::There(link)) = previous.filter(|_| !is_safe) {
+                member.dismiss(link, session);
+            }
+            let sid = if let Owner::There(link) = owner { member.learner(link).map(|it| it.sid) } else { None };
+            let cxid = Xid::new(fence_cxid(sid.unwrap_or(member.me())) | if is_by_client { 0 } else { FENCE_MOVE_BIT });
+            let source = RequestSource { cxid, ..RequestSource::by_server(session) };
+            leading.order(&Request::Refused(Code::SessionMoved), &source);
+            let (fence, applied) = (self.db.prepared(), self.db.tree().borrow().last_zxid());
+            self.fences().expect("a member that orders writes is the leader").push(fence, resumption, applied);
+        } else if is_by_client {
+            // The previous connection is closed, so it never sees the next zxid.
+            self.db.tree().borrow_mut().note_resume(session, Zxid::from_u64(self.db.prepared().to_u64() + 1));
+        }
+        true
+    }
+
+    /// Handles a fence that is about to be announced. The session's former member closes its connection, and the leader
+    /// sends the replies that waited for the fence.
+    pub(super) fn on_fence(&mut self, fence: &Txn) {
+        let own_cxid = self.member.as_ref().map(|member| fence_cxid(member.me()));
+        if own_cxid != Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT) && !self.role.leads() {
+            self.clients.abandon(fence.session);
+        }
+        while let Some(reply) = self.fences().and_then(|fences| fences.release(fence.zxid)) {
+            self.answer_learner(reply);
+        }
+    }
+
+    fn answer_learner(&mut self, Revalidated { link, resumption, is_valid }: Revalidated) {
+        let session = resumption.session;
+        // The session may have moved on while the reply waited. The learner then had no connection to close.
+        let has_moved_on = self.clients.sessions.owner(session) != Some(Owner::There(link));
+        // A dismissal can be lost, and the proxy would then write after its client has resumed the session.
+        let is_valid = is_valid && !(has_moved_on && self.is_superseded(resumption));
+        let member = self.member.as_mut().expect("only a member has learners");
+        member.connections.send(link, &PeerPacket::Revalidated { session, is_valid });
+        if is_valid && has_moved_on {
+            member.dismiss(link, session);
+        }
+    }
+
+    /// Handles the leader's reply on a learner.
+    pub fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
+        let Role::Learner(_, revalidations) = self.role else { return };
+        let Some((origin, timeout_ms, is_last)) = revalidations.pop(session) else { return };
+        if !is_valid {
+            return self.reject(origin, session);
+        }
+        // The next revalidation could take the session back from another member, ahead of this connection's writes.
+        if !is_last {
+            return self.clients.frontends.disconnect(origin);
+        }
+        self.clients.sessions.report(session, timeout_ms);
+        self.clients.sessions.transfer(session, Owner::Here(origin));
+        // The session's fence is committed. A proxy learns the applied zxid in the handshake, which must include it.
+        let unannounced = self.db.outstanding().partition_point(|next| next.txn.zxid <= self.db.committed());
+        let last = unannounced.checked_sub(1).map(|at| self.db.outstanding()[at].txn.zxid);
+        self.clients.sessions.grant_after(last, session, origin);
+    }
+
+    /// Returns whether a proxy asks to move a session that its client has resumed on another connection.
+    fn is_superseded(&mut self, resumption: Resumption) -> bool {
+        let Resumption { session, moved_after: Some(seen), .. } = resumption else { return false };
+        self.db.tree().borrow().resumed_at(session) > Some(seen)
+            || self.fences().is_some_and(|fences| fences.has_resumed(session, seen))
+    }
+
+    /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does not
+    /// close it, the session times out, because its client has given it up.
+    fn expire_after_loss(&mut self, origin: ClientConn, session: SessionId, seen: Zxid) {
+        self.reject(origin, session);
+        if self.db.tree().borrow().has_session(session) {
+            tracing::warn!(%session, %seen, "expiring a session whose client has seen a write that is lost");
+            self.end_session(session);
+        }
+    }
+
+    fn reject(&self, origin: ClientConn, session: SessionId) {
+        self.clients.frontends.post(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
+    }
+
+    fn fences(&mut self) -> Option<&mut Fences> {
+        if let Role::Leader(.., fences) = self.role { Some(fences) } else { None }
+    }
+}
+
+fn fence_cxid(new_member: Sid) -> i32 {
+    i32::MIN | (new_member.to_u64() as i32 & FENCE_MEMBER_BITS)
+}

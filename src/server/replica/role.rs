@@ -1,0 +1,97 @@
+//! What the replica currently does for its clients. Each variant owns the state that exists only in that role.
+
+use ids::{Epoch, Zxid};
+use metrics::{Counter, Metrics};
+
+use super::clients::Clients;
+use super::database::Database;
+use super::digests::DigestPoll;
+use super::leading::Sequencer;
+use super::looking::Looking;
+use super::sessions::pending::{Fences, Revalidations};
+
+/// The replica's role. A member is a leader or a learner only once it has applied the history of its term.
+pub enum Role {
+    Standalone(Sequencer),
+    Looking(Looking),
+    Leader(Term, Sequencer, Fences),
+    Learner(Term, Revalidations),
+}
+
+/// The state that both a leader and a learner have.
+pub struct Term {
+    pub epoch: Epoch,
+    /// Whether client requests are held, because the leader is handing over.
+    pub is_paused: bool,
+    pub digests: DigestPoll,
+}
+
+impl Role {
+    /// Ends the term, if there is one, and returns its state.
+    pub fn end_term(&mut self) -> Option<Role> {
+        let looking = self.term().map(|term| Looking::after(term.epoch, term.is_paused))?;
+        Some(std::mem::replace(self, Role::Looking(looking)))
+    }
+
+    pub fn term(&mut self) -> Option<&mut Term> {
+        if let Role::Leader(term, ..) | Role::Learner(term, _) = self { Some(term) } else { None }
+    }
+
+    pub fn sequencer(&self) -> Option<&Sequencer> {
+        if let Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) = self { Some(sequencer) } else { None }
+    }
+
+    /// Whether this server orders writes.
+    pub fn leads(&self) -> bool {
+        self.sequencer().is_some()
+    }
+
+    /// Whether this server is standalone, or in sync with a leader.
+    pub fn is_serving(&self) -> bool {
+        !matches!(self, Role::Looking(_))
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        matches!(self, Role::Looking(looking) if looking.is_read_only())
+    }
+
+    pub fn follows_zookeeper(&self) -> bool {
+        matches!(self, Role::Learner(_, revalidations) if revalidations.is_unfenced())
+    }
+
+    /// Whether client requests are held because of a handover.
+    pub fn is_paused(&self) -> bool {
+        match self {
+            Role::Standalone(_) => false,
+            Role::Looking(looking) => looking.is_paused(),
+            Role::Leader(term, ..) | Role::Learner(term, _) => term.is_paused,
+        }
+    }
+
+    /// Whether client requests must be held, for room in the log or for a new leader.
+    #[inline]
+    pub fn must_hold(&self, db: &Database) -> bool {
+        self.is_paused() || (self.leads() && db.lacks_room())
+    }
+
+    /// Called when the tree has the transactions up to `upto`.
+    pub fn on_applied(&mut self, upto: Zxid, metrics: &mut Metrics) {
+        if let Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) = self {
+            metrics.count(Counter::ChangesRemoved, sequencer.on_applied(upto));
+        }
+    }
+
+    /// Checks that the longer-lived state fits this role. Only the simulator calls this.
+    pub fn check(&self, clients: &Clients, db: &Database) {
+        db.check();
+        clients.sessions.check(self.sequencer().map(Sequencer::tracker));
+        match self {
+            Role::Standalone(_) => assert!(clients.forwarded.is_empty() && clients.syncs.len() == 0),
+            Role::Looking(looking) => {
+                assert!(looking.has_clients() || (clients.sessions.len() + clients.held.len() == 0))
+            }
+            Role::Leader(term, ..) => assert_eq!(db.prepared().epoch(), term.epoch, "a leader proposes in its epoch"),
+            Role::Learner(term, _) => assert!(db.prepared().epoch() <= term.epoch, "a later leader has proposed"),
+        }
+    }
+}

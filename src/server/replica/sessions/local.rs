@@ -1,0 +1,110 @@
+//! Local sessions, which only this server knows. They are created and closed without a transaction.
+//!
+//! All new sessions are local with `localSessionsEnabled`, and in read-only mode. The handshake is answered
+//! immediately, and writes go to the leader as usual. If upgrading is enabled, the first ephemeral create is preceded
+//! by a createSession with the same id, which makes the session global.
+//!
+//! Invariant: a session is tracked either locally or by the leader, never both. Only global sessions can own
+//! ephemerals.
+//!
+//! A local session cannot move: any other server reports it as expired. On this server it survives a loss of the
+//! leader, if the client reconnects in time.
+
+use std::collections::{HashSet, VecDeque};
+
+use config::LocalSessions;
+use ids::{Millis, SessionId, Sid};
+use tree::session::SessionTracker;
+
+/// How long a leader remembers a closed global session, in ms. A lagging learner may still forward its writes, which
+/// must not be mistaken for those of a local session.
+const CLOSED_RETENTION_MS: i64 = 600_000;
+
+/// A member's local sessions, and the recently closed global ones.
+pub struct LocalSessionSet {
+    rule: LocalSessions,
+    tick_ms: i64,
+    tracker: SessionTracker,
+    /// Recently closed global sessions, oldest first.
+    ended: VecDeque<(Millis, SessionId)>,
+    is_ended: HashSet<SessionId>,
+}
+
+impl LocalSessionSet {
+    /// Creates an empty set.
+    pub fn new(rule: LocalSessions, tick_ms: i64) -> LocalSessionSet {
+        let (ended, is_ended) = (VecDeque::new(), HashSet::new());
+        LocalSessionSet { rule, tick_ms, tracker: SessionTracker::new(tick_ms), ended, is_ended }
+    }
+
+    pub fn are_enabled(&self) -> bool {
+        self.rule != LocalSessions::Never
+    }
+
+    pub fn tracker(&self) -> &SessionTracker {
+        &self.tracker
+    }
+
+    pub fn tracker_mut(&mut self) -> &mut SessionTracker {
+        &mut self.tracker
+    }
+
+    /// Stops tracking a session that is about to become global, and returns its timeout. `None` if upgrading is disabled.
+    pub fn upgrade(&mut self, session: SessionId) -> Option<i32> {
+        let timeout_ms = self.tracker.timeout_ms(session).filter(|_| self.rule == LocalSessions::UntilEphemeral)?;
+        self.tracker.remove(session);
+        tracing::debug!(%session, "upgrading a local session to create an ephemeral");
+        Some(timeout_ms)
+    }
+
+    /// Called when read-only mode ends. Its sessions are kept only if local sessions are enabled.
+    pub fn end_read_only(&mut self) {
+        if !self.are_enabled() {
+            self.tracker = SessionTracker::new(self.tick_ms);
+        }
+    }
+
+    /// Records that a global session was closed.
+    pub fn record_closed(&mut self, session: SessionId, now: Millis) {
+        if self.are_enabled() && self.is_ended.insert(session) {
+            self.ended.push_back((now, session));
+        }
+    }
+
+    /// Returns the sessions that have timed out, and forgets old closed ones.
+    pub fn expire(&mut self, now: Millis) -> Vec<SessionId> {
+        while let Some((_, session)) = self.ended.pop_front_if(|(since, _)| now > since.plus(CLOSED_RETENTION_MS)) {
+            self.is_ended.remove(&session);
+        }
+        let mut due = Vec::new();
+        self.tracker.expire(now, &mut due);
+        due
+    }
+
+    /// Whether a session unknown to the leader could be local to another server. The top byte of its id is the server
+    /// that created it.
+    pub fn may_be_elsewhere(&self, session: SessionId, me: Sid) -> bool {
+        let maker = session.to_i64().to_be_bytes()[0];
+        self.are_enabled() && u64::from(maker) != me.to_u64() & 0xff && !self.is_ended.contains(&session)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_session_is_not_mistaken_for_a_local_one() {
+        let (me, now) = (Sid::new(1), Millis::new(0));
+        let mut locals = LocalSessionSet::new(LocalSessions::Always, 500);
+        let [mine, anothers] = [SessionId::new(0x0100_0000_0000_0007), SessionId::new(0x0200_0000_0000_0007)];
+        assert!(locals.may_be_elsewhere(anothers, me) && !locals.may_be_elsewhere(mine, me));
+        locals.record_closed(anothers, now);
+        locals.expire(now.plus(CLOSED_RETENTION_MS));
+        assert!(!locals.may_be_elsewhere(anothers, me), "its writes would be applied after its close");
+        locals.expire(now.plus(CLOSED_RETENTION_MS + 1));
+        assert!(locals.is_ended.is_empty() && locals.ended.is_empty());
+        let never = LocalSessionSet::new(LocalSessions::Never, 500);
+        assert!(!never.may_be_elsewhere(anothers, me));
+    }
+}
