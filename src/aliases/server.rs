@@ -179,24 +179,25 @@ pub mod serve {
         pub use ::server::frontend::inspect::browse::*;
     }
     pub mod budget {
-        pub use ::server::frontend::limits::budget::CHECK_INTERVAL as LOOK_PAUSE;
-        pub use ::server::frontend::limits::budget::MemoryBudget as Budget;
-        pub use ::server::frontend::limits::budget::*;
+        pub use ::server::frontend::connection::budget::CHECK_INTERVAL as LOOK_PAUSE;
+        pub use ::server::frontend::connection::budget::MemoryBudget as Budget;
+        pub use ::server::frontend::connection::budget::*;
     }
     pub mod connection {
-        pub use ::server::frontend::connection::RequestContext as Question;
-        pub use ::server::frontend::connection::Stall as Standstill;
+        pub use ::server::frontend::connection::budget::Stall as Standstill;
         pub use ::server::frontend::connection::*;
+        pub use ::server::frontend::pipeline::RequestContext as Question;
     }
     pub mod connections {
-        pub use ::server::frontend::connection::tasks::ClientListener as Door;
-        pub use ::server::frontend::connection::tasks::apply_reloads as hear_reloads;
-        pub use ::server::frontend::connection::tasks::check_connections as look_after;
-        pub use ::server::frontend::connection::tasks::deliver_kerberos_results as hear_tickets;
-        pub use ::server::frontend::connection::tasks::serve_node_queries as show_nodes;
-        pub use ::server::frontend::connection::tasks::serve_status_queries as answer_desk;
-        pub use ::server::frontend::connection::tasks::time_out_status_queries as watch_surveys;
-        pub use ::server::frontend::connection::tasks::*;
+        pub use ::server::executor::connections::ClientListener as Door;
+        pub use ::server::executor::connections::*;
+        pub use ::server::executor::frontend_tasks::apply_reloads as hear_reloads;
+        pub use ::server::executor::frontend_tasks::check_connections as look_after;
+        pub use ::server::executor::frontend_tasks::deliver_kerberos_results as hear_tickets;
+        pub use ::server::executor::frontend_tasks::serve_node_queries as show_nodes;
+        pub use ::server::executor::frontend_tasks::serve_status_queries as answer_desk;
+        pub use ::server::executor::frontend_tasks::time_out_status_queries as watch_surveys;
+        pub use ::server::executor::frontend_tasks::*;
     }
     pub mod heavy {
         pub use ::status::top::BYTES_PER_REQUEST as BYTES_OF_A_REQUEST;
@@ -208,11 +209,11 @@ pub mod serve {
         pub use ::status::top::*;
     }
     pub mod line {
-        pub use ::server::frontend::limits::backpressure::PauseCause as Cause;
-        pub use ::server::frontend::limits::backpressure::ReadPass as Turn;
-        pub use ::server::frontend::limits::backpressure::WaitPosition as Place;
-        pub use ::server::frontend::limits::backpressure::WaitQueues as Lines;
-        pub use ::server::frontend::limits::backpressure::*;
+        pub use ::server::frontend::connection::backpressure::Backpressure as Lines;
+        pub use ::server::frontend::connection::backpressure::PauseCause as Cause;
+        pub use ::server::frontend::connection::backpressure::ReadPass as Turn;
+        pub use ::server::frontend::connection::backpressure::WaitPosition as Place;
+        pub use ::server::frontend::connection::backpressure::*;
     }
     pub mod login {
         pub use ::security::login::SaslState as Login;
@@ -236,8 +237,8 @@ pub mod serve {
         pub use crate::sys::mi_collect;
     }
     pub mod throttle {
-        pub use ::server::frontend::limits::throttle::HandshakeKind as Wish;
-        pub use ::server::frontend::limits::throttle::*;
+        pub use ::server::frontend::throttle::HandshakeKind as Wish;
+        pub use ::server::frontend::throttle::*;
     }
     pub mod tickets {
         pub use ::server::frontend::auth::kerberos::KerberosVerifier as Tickets;

@@ -8,7 +8,7 @@ use clap::{Args, Command};
 use clap_complete::Shell;
 use cli::command::exit::Exit;
 use output::errln;
-use server::frontend::connection::tasks::accept_queue;
+use server::executor::connections::accept_queue;
 use tuning::profile;
 
 use super::{completions, manual};

@@ -15,7 +15,7 @@ use config::{Config, LoadError, LoadedConfig};
 use output::cause::with_cause;
 use output::errln;
 use output::stdout::print;
-use server::frontend::connection::tasks::accept_queue;
+use server::executor::connections::accept_queue;
 use tuning::host::{self, Finding};
 use tuning::profile::{self, ProfileFile, Service};
 use tuning::setup::Setup;

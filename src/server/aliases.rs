@@ -17,10 +17,12 @@ use status::status_report::StatusReport;
 
 use crate::executor::turn::Roles;
 use crate::frontend::Frontend;
+use crate::frontend::auth::add_certificate;
 use crate::frontend::auth::kerberos::{KerberosVerifier, VerifyRequest};
+use crate::frontend::connection::backpressure::{PauseCause, ReadPass};
 use crate::frontend::connection::incoming::PortTlsMode;
 use crate::frontend::connection::tls::{ClientTlsAcceptor, TlsRejection};
-use crate::frontend::limits::backpressure::{PauseCause, ReadPass};
+use crate::frontend::inspect::status_query::Requester;
 use crate::frontend::read::chunked_reply::ChunkedReply;
 use crate::link::links::Links;
 use crate::mailbox::MailboxEnds;
@@ -55,15 +57,16 @@ impl Frontend {
         certificate: &CertificateDer<'_>,
         has_to_fit: bool,
     ) -> Result<(), TlsRejection> {
-        self.authenticate_certificate(id, certificate, has_to_fit)
+        self.authenticate(id, Now::read(), |_, client| add_certificate(client, certificate, has_to_fit))
+            .unwrap_or(Err(TlsRejection::Gone))
     }
 
     pub fn tell_refused(&mut self, id: ConnId, refusal: &TlsRejection) {
-        self.report_tls_rejection(id, refusal);
+        self.authenticate(id, Now::read(), |auth, client| auth.on_tls_rejection(client, refusal));
     }
 
     pub fn survey_for_thread(&mut self, word: FourLetterCommand, answer: oneshot::Sender<StatusReport>, now: Now) {
-        self.query_status_for_thread(word, answer, now);
+        self.query_status(Requester::Thread(answer), word, now);
     }
 
     pub fn expire_surveys(&mut self, now: Now) -> bool {

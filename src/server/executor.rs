@@ -7,10 +7,13 @@
 //! flight. It then sends `End` to the frontends and the log, which stop after receiving it.
 
 pub mod barrier;
+pub mod connections;
 mod founder;
+pub mod frontend_tasks;
 pub mod housekeeping;
 mod member;
 mod roles;
+mod saturation;
 mod shutdown;
 mod status;
 pub mod turn;

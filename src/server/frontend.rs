@@ -1,94 +1,76 @@
-//! The serve role: the client connections of one frontend. It parses requests, answers reads, forwards writes to
-//! the replica and notifies watchers.
+//! A frontend runs the serve role: it parses its clients' requests, answers reads, forwards writes to the replica and
+//! notifies watchers.
 //!
 //! A write takes this path:
 //!
-//! 1. [`connection::tasks`] reads bytes from the socket, and [`Frontend::on_bytes`] splits them into frames.
-//! 2. `dispatch.rs` decodes the header, and `write.rs` sends the write to the [replica](crate::replica).
-//! 3. `from_replica.rs` receives the committed transaction, and `write.rs` applies it to this frontend's tree.
-//! 4. `watching.rs` notifies watchers, and [`reply`] encodes the response.
+//! 1. `dispatch.rs` decodes its header, adds it to the connection's [`pipeline`], and sends it to the replica.
+//! 2. `from_replica.rs` receives the committed transaction, applies it to this frontend's tree, and notifies watchers.
+//! 3. `responder.rs` builds the reply when the pipeline allows it, and `output.rs` sends it at the end of the turn.
 //!
-//! A read goes from `dispatch.rs` to [`read`], and waits in the connection's [`queue`] if an earlier request is unanswered.
-//! `order.rs` keeps later writes from overtaking it.
-//! The folders [`auth`], [`limits`], [`inspect`], [`resume`] and [`four_letter`] hold what is not on either path.
+//! A read goes from `dispatch.rs` to `responder.rs` and [`read`]. A session begins or resumes in `handshake.rs`.
 //!
-//! Invariant: a reply is built when its request reaches the head of its connection's queue, from the tree at that time.
-//! A transaction's notifications enter an outbox before any reply that reflects it.
+//! Invariant: a reply is built when its request reaches the head of its pipeline, from the tree at that time. A
+//! transaction's notifications enter an outbox before any reply that reflects it.
 //!
-//! No method of [`Frontend`] waits. The tasks in [`connection::tasks`] and on the executor do all the awaiting.
+//! Nothing here waits. The executor's tasks do all the awaiting.
 
 pub mod auth;
 pub mod connection;
+pub(crate) mod context;
+mod control;
+mod digests;
 mod dispatch;
 pub mod four_letter;
 mod from_replica;
+mod handshake;
 pub mod inspect;
-pub mod limits;
-mod order;
-pub mod queue;
+mod output;
+pub mod pipeline;
 pub mod read;
 pub mod reply;
+mod responder;
 pub mod resume;
 mod rewatch;
-pub mod saturation;
 pub mod settings;
 #[cfg(test)]
 mod tests;
+pub mod throttle;
 mod watching;
-mod write;
 
-use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, VecDeque};
-use std::net::SocketAddr;
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use ids::{Millis, SessionId, Zxid};
-use metrics::{Counter, Latency, Metrics, Summary};
-use net::buffer::{ReceiveBuffer, RequestCopier};
-use net::conn::Flushed;
-use output::log_throttle::LogThrottle;
-use process::shared::Shared;
+use config::Config;
+use ids::SessionId;
+use metrics::{Counter, Metrics};
+use net::buffer::ReceiveBuffer;
+use process::shared::{ConnectionLimits, LimitReached};
 use runtime::clock::Now;
 use runtime::notify::Notify;
 use runtime::work::{self, Slice};
-use security::login::SaslState;
 use status::roles::Mode;
-use status::top::RequestSampler;
 use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::watch::Watches;
 
-use crate::mailbox::Outlet;
-use crate::mailbox::messages::{ClientConn, ConnId, ReplyTo, ToReplica};
+use crate::mailbox::messages::{ConnId, ToReplica};
+use crate::monitor;
+use auth::Authenticator;
+use connection::budget::MemoryBudget;
+use connection::client_link::ClientLink;
+use connection::table::ConnTable;
 use connection::{Conn, Phase};
-use limits::backpressure::{PauseCause, ReadPass, WaitQueues};
-use limits::budget::MemoryBudget;
-use queue::Backlog;
+use context::Context;
+use digests::Digests;
+use dispatch::{Dispatcher, HEADER_LEN, Intake};
+use output::Output;
+use pipeline::{LongReply, Pipeline};
+use responder::Responder;
+use responder::long::LongReplies;
+use responder::stats::ReplyStats;
 use resume::ring::ResultRing;
-use settings::FrontendSettings;
-
-/// Unsent reply bytes above which a client's requests are no longer read.
-const OUTBOX_HIGH_BYTES: usize = 1 << 20;
-
-/// Maximum queued requests per connection. This is needed in addition to `globalOutstandingLimit`, which counts only
-/// requests with a positive xid.
-const QUEUE_MAX: usize = 4096;
-
-/// Maximum length of a connection's first frame. A ConnectRequest has 45 bytes, and a client without a session should
-/// get no more memory than it needs.
-const FIRST_FRAME_MAX: usize = 1024;
-
-/// Maximum bytes of unsent notifications for a client that does not read. Beyond this it is disconnected. It recovers
-/// missed events with setWatches when it reconnects.
-const UNSENT_NOTIFICATIONS_MAX_BYTES: usize = 8 << 20;
-
-/// Maximum bytes of notifications, over all connections, that may still wait for a flush when the next batch of commits
-/// is applied. It is below the limit for one client, so that waiting for a flush does not get a client disconnected.
-const UNFLUSHED_MAX_BYTES: usize = UNSENT_NOTIFICATIONS_MAX_BYTES / 2;
-
-/// Maximum connections flushed in one turn: about 1 ms of work.
-const FLUSH_TURN_MAX: usize = 128;
+use watching::watcher;
 
 /// What a connection's reader task does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,378 +87,234 @@ pub enum ReaderAction {
     Close,
 }
 
-struct Slot {
-    generation: u32,
-    conn: Option<Conn>,
-}
-
 /// The state of one frontend.
 pub struct Frontend {
-    /// The frontend's index.
-    index: u16,
-    settings: Rc<FrontendSettings>,
-    tree: Rc<RefCell<Tree>>,
-    to_replica: Outlet<ToReplica>,
-    shared: Arc<Shared>,
-    /// The server's current mode, which determines how clients are served.
-    mode: Mode,
-    /// The member has no leader, and its clients wait for the next one.
-    is_suspended: bool,
-    /// The client port is open, and this frontend is the one that logs mode changes.
-    is_open: bool,
-    /// The number of frontends. Server-wide limits such as `globalOutstandingLimit` are divided among them.
-    frontend_count: usize,
-    slots: Vec<Slot>,
-    free: Vec<u32>,
-    by_session: HashMap<SessionId, ConnId>,
-    connections: usize,
+    context: Context,
+    conns: ConnTable,
+    intake: Intake,
+    budget: MemoryBudget,
+    output: Output,
+    long_replies: LongReplies,
+    stats: ReplyStats,
     watches: Watches,
     effects: Effects,
     /// The outcomes of recent transactions, for sessions that a proxy moves here.
     results: ResultRing,
-    /// Copies the requests of this turn that have to wait.
-    request_copier: RequestCopier,
-    /// Connections with replies to send at the end of this turn or a following one.
-    dirty: VecDeque<ConnId>,
-    /// The sum of [`Conn::unflushed_bytes`]. The memory budget includes these bytes only after their flush.
-    unflushed_bytes: usize,
-    /// Connections whose replies are being sent by a separate flush task.
-    sending: Vec<ConnId>,
-    /// Totals over the queues of all connections.
-    waiting: Rc<Cell<Backlog>>,
-    /// This frontend's share of `globalOutstandingLimit`.
-    in_process_max: usize,
-    /// Connections whose reading is paused.
-    paused: WaitQueues,
-    /// Tracks the memory that connections use.
-    budget: MemoryBudget,
-    /// Connections whose first queued request has a reply that takes several turns, oldest first.
-    long_answers: Vec<ConnId>,
-    /// The index in `long_answers` of the reply that continues next.
-    long_answer_next: usize,
-    /// The rate limit for handshakes.
-    handshakes: limits::throttle::HandshakeBucket,
-    /// Throttles warnings about peers that use the wrong protocol.
-    wrong_protocol_log: connection::wrong_protocol::WrongProtocolLog,
-    /// Verifies Kerberos tickets.
-    pub kerberos: auth::kerberos::KerberosVerifier,
-    /// Throttles warnings about rejected certificates and passwords.
-    auth_failure_log: LogThrottle,
-    /// Notified when `long_answers` gets its first entry.
-    pub listing_work: Rc<Notify>,
-    /// Notified when a turn ends with connections still in `dirty`.
-    pub flush_work: Rc<Notify>,
-    /// Notified after the replica's last message, when the server stops.
-    pub ended: Rc<Notify>,
-    /// Notified when a status query starts, so that a task can enforce its timeout.
-    pub status_work: Rc<Notify>,
-    /// This frontend's metrics.
-    pub metrics: Metrics,
-    /// The number of requests since startup, shared with the other roles on the executor.
-    pub requests: Rc<Cell<u64>>,
-    /// Reads answered in this turn.
-    reads: u64,
-    /// While `on_bytes` runs: the number of reads that it has both received and answered. They are timed together.
-    immediate_reads: Option<u64>,
-    slow: inspect::slow::SlowLog,
-    audit: auth::audit::Auditor,
-    /// When the server entered its current mode.
-    mode_since: Millis,
-    status_queries: inspect::status_query::StatusQueries,
-    /// Samples requests to find the busiest clients and paths.
-    sampler: RequestSampler,
-    /// The digest after each transaction whose zxid is a multiple of 128, oldest first.
-    digests: VecDeque<(Zxid, u64)>,
+    digests: Digests,
     /// How often the tree has been replaced.
     tree_replacements: u64,
-    /// This frontend's part of `Shared::digest_difference`.
-    digest_difference: u64,
+    /// The client port is open, and this frontend is the one that logs mode changes.
+    is_open: bool,
+    /// This frontend's metrics.
+    pub metrics: Metrics,
 }
 
 impl Frontend {
     /// Creates a frontend with no connections.
-    pub fn new(
-        (index, frontend_count): (u16, usize),
-        settings: Rc<FrontendSettings>,
-        tree: Rc<RefCell<Tree>>,
-        to_replica: Outlet<ToReplica>,
-        shared: Arc<Shared>,
-    ) -> Frontend {
-        let (settings_mode, stands_since) = (settings.first_mode, settings.started);
-        let watches = Watches::new(settings.hash_seed);
-        let results = ResultRing::new(settings.result_buffer_bytes, settings_mode == Mode::Standalone);
-        let in_process_max = settings.global_outstanding_limit.div_ceil(frontend_count);
-        let budget = MemoryBudget::new(settings.connection_memory_bytes, frontend_count);
-        let handshakes =
-            limits::throttle::HandshakeBucket::new(settings.config.local.connection_throttle.clone(), settings.started);
+    pub(crate) fn new(context: Context) -> Frontend {
         Frontend {
-            index,
-            settings,
-            tree,
-            to_replica,
-            shared,
-            mode: settings_mode,
-            is_suspended: false,
-            is_open: false,
-            frontend_count,
-            slots: Vec::new(),
-            free: Vec::new(),
-            by_session: HashMap::new(),
-            connections: 0,
-            watches,
+            conns: ConnTable::default(),
+            intake: Intake::new(&context),
+            budget: MemoryBudget::new(&context),
+            output: Output::default(),
+            long_replies: LongReplies::default(),
+            stats: ReplyStats::default(),
+            watches: Watches::new(context.settings.hash_seed),
             effects: Effects::default(),
-            results,
-            request_copier: RequestCopier::default(),
-            dirty: VecDeque::new(),
-            unflushed_bytes: 0,
-            sending: Vec::new(),
-            waiting: Rc::default(),
-            in_process_max,
-            paused: WaitQueues::default(),
-            budget,
-            long_answers: Vec::new(),
-            long_answer_next: 0,
-            handshakes,
-            wrong_protocol_log: connection::wrong_protocol::WrongProtocolLog::default(),
-            kerberos: auth::kerberos::KerberosVerifier::default(),
-            auth_failure_log: LogThrottle::of_clients(),
-            listing_work: Rc::new(Notify::default()),
-            flush_work: Rc::new(Notify::default()),
-            ended: Rc::new(Notify::default()),
-            status_work: Rc::new(Notify::default()),
-            metrics: Metrics::new(),
-            requests: Rc::default(),
-            reads: 0,
-            immediate_reads: None,
-            slow: inspect::slow::SlowLog::default(),
-            audit: auth::audit::Auditor::default(),
-            mode_since: stands_since,
-            status_queries: inspect::status_query::StatusQueries::default(),
-            sampler: RequestSampler::default(),
-            digests: VecDeque::new(),
+            results: ResultRing::new(context.settings.result_buffer_bytes, context.mode == Mode::Standalone),
+            digests: Digests::default(),
             tree_replacements: 0,
-            digest_difference: 0,
+            is_open: false,
+            metrics: Metrics::new(),
+            context,
         }
     }
 
     /// Returns the tree from which reads are answered.
     pub fn tree(&self) -> &Rc<RefCell<Tree>> {
-        &self.tree
+        &self.context.tree
+    }
+
+    pub(crate) fn context(&self) -> &Context {
+        &self.context
+    }
+
+    /// Marks the client port as open, and makes this frontend the one that logs mode changes.
+    pub fn open(&mut self) {
+        self.is_open = true;
+        self.log_mode();
+        self.context.settings.audit.iter().for_each(security::audit::start);
+    }
+
+    /// Applies a reloaded configuration.
+    pub fn reload(&mut self, config: Config) {
+        self.context.settings = Rc::new(self.context.settings.reloaded(config));
+    }
+
+    /// Registers a new connection. Returns `None` if a limit is reached, in which case the caller must close it.
+    pub fn connect(&mut self, link: Rc<dyn ClientLink>, now: Now) -> Option<(ConnId, Rc<Notify>)> {
+        let (address, local) = (link.peer_addr().ip(), &self.context.settings.config.local);
+        let limits = ConnectionLimits { per_address: local.max_client_cnxns, total: local.max_cnxns as usize };
+        if let Err(LimitReached { from_address, total }) = self.context.shared.enter(address, limits) {
+            self.metrics.count(Counter::ConnectionRejected, 1);
+            tracing::warn!(%address, from_address, total, "connection refused: maxClientCnxns or maxCnxns reached");
+            return None;
+        }
+        let conn = self.conns.insert(|id| Conn::new(id, link, Pipeline::new(&self.context.backlog), now.wall));
+        Some((conn.id, Rc::clone(&conn.resume)))
+    }
+
+    /// Runs `act` to authenticate a connection, unless it is gone.
+    pub(crate) fn authenticate<R>(
+        &mut self,
+        id: ConnId,
+        now: Now,
+        act: impl FnOnce(&mut Authenticator, &mut Responder<'_>) -> R,
+    ) -> Option<R> {
+        self.dispatcher(id, now).map(|mut it| act(&mut it.intake.auth, &mut it.client))
+    }
+
+    pub(crate) fn authenticator(&mut self) -> &mut Authenticator {
+        &mut self.intake.auth
+    }
+
+    /// Closes the connection if it has not finished its handshake by now.
+    pub fn expire_handshake(&mut self, id: ConnId) {
+        if let Some(conn) = self.conns.get(id).filter(|conn| conn.phase == Phase::Handshake) {
+            conn.close();
+            self.metrics.count(Counter::SessionlessExpired, 1);
+        }
+    }
+
+    /// Prefetches the nodes that the received requests will look up; see [`Tree::prefetch`]. Called once per receive. It
+    /// is not called when a paused connection resumes, which would scan the same bytes repeatedly.
+    pub fn prefetch_received(&self, inbox: &ReceiveBuffer) {
+        let frames = inbox.upcoming(self.context.settings.frame_len_max_bytes);
+        self.tree().borrow().prefetch(frames.filter_map(|frame| codec::request::peek_path(frame.get(HEADER_LEN..)?)));
     }
 
     /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
-        let mut turn = self.leave_wait_queue(id);
-        self.immediate_reads = Some(0);
-        let next = self.take_frames(id, inbox, &mut turn, now);
-        if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
-            self.keep_received(id, inbox, turn);
-        }
-        self.request_copier.clear();
-        let took = runtime::since(now.instant);
-        self.metrics.time(Latency::StageDecode, took);
-        if let Some(reads @ 1..) = self.immediate_reads.take() {
-            self.metrics.time_many(Latency::Read, took, reads);
-        }
-        next
+        self.dispatcher(id, now).map_or(ReaderAction::Close, |mut dispatcher| dispatcher.on_bytes(inbox))
     }
 
-    fn take_frames(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, turn: &mut ReadPass, now: Now) -> ReaderAction {
+    /// Writes one slice each of the next few long replies. Returns false when none is left.
+    pub fn step_long_replies(&mut self, now: Now) -> bool {
         let slice = Slice::begin();
-        loop {
-            if let Some(next) = self.continue_rewatch(id, slice, *turn, now) {
-                return next;
+        self.long_replies.begin_round(self.budget.is_short());
+        while let Some(id) = self.long_replies.current(self.budget.is_short()).filter(|_| !slice.is_used_up()) {
+            if self.respond(id, now, |client| client.step_long_reply()).is_none() {
+                self.long_replies.remove(id);
             }
-            if slice.is_used_up() && !inbox.bytes().is_empty() {
-                return ReaderAction::Yield;
-            }
-            let phase = match self.may_read(id, inbox, turn, now) {
-                Ok(phase) => phase,
-                Err(next) => return next,
-            };
-            let is_first = phase == Phase::Handshake;
-            if is_first && let Some(next) = self.four_letter_command(id, inbox, now) {
-                return next;
-            }
-            let len_max = self.settings.frame_len_max_bytes;
-            let frame = match inbox.next_frame(if is_first { len_max.min(FIRST_FRAME_MAX) } else { len_max }) {
-                Ok(Some(frame)) => frame,
-                Ok(None) => return self.receive_more(id, inbox, *turn, now),
-                Err(error) => {
-                    self.log_invalid_length(id, phase, error, now);
-                    return ReaderAction::Close;
-                }
-            };
-            self.metrics.count(Counter::BytesReceived, frame.bytes().len() as u64 + 4);
-            work::charge(1);
-            if let Some(next) = self.dispatch(id, frame, now) {
-                return next;
-            }
-            turn.on_frame_handled();
         }
-    }
-
-    /// Returns the connection's phase if its next frame may be handled, or otherwise what its reader must do.
-    fn may_read(
-        &mut self,
-        id: ConnId,
-        inbox: &ReceiveBuffer,
-        turn: &mut ReadPass,
-        now: Now,
-    ) -> Result<Phase, ReaderAction> {
-        let Some(conn) = self.conn(id) else { return Err(ReaderAction::Close) };
-        let phase = conn.phase;
-        match phase {
-            Phase::Finished => return Err(ReaderAction::Finish),
-            // The connection may have been closed while its task was waiting for something other than the socket.
-            _ if conn.link.is_closed() => return Err(ReaderAction::Close),
-            Phase::Closing | Phase::Establishing => return Err(ReaderAction::Wait),
-            _ if matches!(conn.login, SaslState::Verifying) => return Err(ReaderAction::Wait),
-            Phase::Handshake | Phase::Serving => {}
-        }
-        let has_outstanding = conn.queue.backlog().requests > 0;
-        let (weight, received) = (conn.weight, conn.received_bytes);
-        let has_backlog = conn.queue.len() >= QUEUE_MAX || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES;
-        let has_long_read = conn.queue.backlog().long_reads > 0;
-        let cause = if has_backlog || conn.awaits_control() || (has_long_read && self.is_write_next(inbox)) {
-            PauseCause::OwnBacklog
-        } else if self.is_suspended && phase == Phase::Serving {
-            PauseCause::Election
-        } else if (has_outstanding && self.is_over_limit()) || self.is_pipeline_full() {
-            PauseCause::Limit
-        } else if weight > 0 && self.is_too_heavy(weight, received) {
-            PauseCause::Memory
-        } else if phase == Phase::Serving && self.waits_for_log(inbox, turn) {
-            PauseCause::Log
-        } else {
-            return Ok(phase);
-        };
-        Err(self.pause(id, cause, *turn, now))
-    }
-
-    /// Returns whether this frontend exceeds its share of `globalOutstandingLimit`.
-    fn is_over_limit(&self) -> bool {
-        self.waiting.get().requests > self.in_process_max
-    }
-
-    /// Returns whether writes must wait. This includes writes still on their way to the log, which the log does not
-    /// know about yet.
-    fn are_writes_paused(&self) -> bool {
-        self.shared.log_is_behind()
-            || self.to_replica.is_full()
-            || self.waiting.get().held_bytes > self.settings.log_behind_bytes
+        !self.long_replies.is_empty()
     }
 
     /// Ends a turn: sends replies to clients and messages to the replica.
     pub fn end_turn(&mut self) {
-        self.flush_dirty(VecDeque::pop_back);
-        self.record_reads();
-        self.to_replica.dispatch();
-        self.enforce_memory_limit();
-        self.resume_paused();
-    }
-
-    fn record_reads(&mut self) {
-        let reads = std::mem::take(&mut self.reads);
-        if reads > 0 {
-            self.metrics.record(Summary::ReadsIssued, reads);
-            // ZooKeeper counts reads in these write-path queues too, on servers that have them.
-            if matches!(self.mode, Mode::Standalone | Mode::Leader) {
-                self.metrics.count(Counter::PrepQueued, reads);
-                self.metrics.count(Counter::SyncQueued, reads);
-            }
-        }
-    }
-
-    /// Flushes up to [`FLUSH_TURN_MAX`] connections, chosen by `next`, with one system call each.
-    ///
-    /// When ten thousand watchers are notified at once, most must wait for later turns. The newest connections go
-    /// first, so that replies of those later turns do not wait for the backlog. No connection starves: the oldest are
-    /// flushed before each batch of commits (see `take`), and notifications list a connection only once.
-    fn flush_dirty(&mut self, next: impl Fn(&mut VecDeque<ConnId>) -> Option<ConnId>) {
-        self.audit.write();
-        if self.dirty.is_empty() {
-            return;
-        }
-        let started = runtime::now();
-        for _ in 0..FLUSH_TURN_MAX {
-            let Some(id) = next(&mut self.dirty) else { break };
-            self.flush(id);
-        }
-        if !self.dirty.is_empty() {
-            self.flush_work.notify();
-        }
-        self.metrics.time(Latency::StageFlush, runtime::since(started));
-    }
-
-    /// Flushes the oldest connections until at most [`UNFLUSHED_MAX_BYTES`] of notifications wait. Otherwise a busy
-    /// znode with thousands of persistent watchers would produce notifications faster than they are sent.
-    fn flush_excess_notifications(&mut self) {
-        while self.unflushed_bytes > UNFLUSHED_MAX_BYTES {
-            self.audit.write();
-            let id = self.dirty.pop_front().expect("a connection with unflushed notifications is listed");
-            self.flush(id);
-        }
+        self.flush(VecDeque::pop_back);
+        self.stats.end_turn(self.context.mode, &mut self.metrics);
+        self.context.to_replica.dispatch();
+        self.budget.enforce(&mut self.conns, &mut self.metrics);
+        self.intake.backpressure.wake(&mut self.conns, &self.context, &self.budget);
+        monitor::notify(|_| self.check());
     }
 
     /// Returns whether replies are left over for the next turn.
     pub fn has_unsent(&self) -> bool {
-        !self.dirty.is_empty()
+        self.output.has_unsent()
     }
 
-    fn flush(&mut self, id: ConnId) {
-        self.unflushed_bytes -= self.conn(id).map_or(0, |conn| std::mem::take(&mut conn.unflushed_bytes));
-        let Some(conn) = self.conn(id) else { return };
-        work::charge(1);
-        match conn.link.try_flush() {
-            Ok(Flushed::All) if conn.weight == 0 => conn.notified_bytes = 0,
-            Ok(Flushed::All) => {
-                conn.notified_bytes = 0;
-                self.update_memory_usage(id);
+    /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections that use much
+    /// of it.
+    pub fn check_connections(&mut self, now: Now) {
+        self.intake.backpressure.touch_paused(&mut self.conns, &self.context, now);
+        self.output.account_for_sent(&mut self.conns, &mut self.budget);
+        self.budget.evict_stalled(&mut self.conns, &mut self.metrics, now);
+    }
+
+    /// Returns whether usage has been well below its peak for a while, so that free memory should be returned to the OS.
+    pub fn should_release_memory(&mut self, now: Now) -> bool {
+        self.budget.should_release(now)
+    }
+
+    /// Removes a connection and one slice of its watches. Its session stays alive. Returns true if it must be called
+    /// again. The slot is not reused until then, and the remaining watches notify no client.
+    pub fn disconnect(&mut self, id: ConnId) -> bool {
+        if let Some(conn) = self.conns.remove(id) {
+            self.release(conn);
+        }
+        let slice = Slice::begin();
+        while self.watches.remove_one_of(watcher(id)) {
+            work::charge(1);
+            if slice.is_used_up() {
+                return true;
             }
-            Ok(Flushed::Underway) => self.update_memory_usage(id),
-            Ok(Flushed::Remainder) => {
-                Rc::clone(&conn.link).flush_rest(Rc::clone(&conn.resume));
-                self.sending.push(id);
-                self.update_memory_usage(id);
-            }
-            // The reader task will notice too, and clean up.
-            Err(_broken) => conn.link.close(),
+        }
+        self.conns.free(id);
+        false
+    }
+
+    /// Closes every connection and wakes its task, because the server is stopping.
+    pub fn finish_all(&mut self) {
+        self.conns.iter_mut().for_each(Conn::close);
+    }
+
+    #[inline]
+    fn dispatcher(&mut self, id: ConnId, now: Now) -> Option<Dispatcher<'_>> {
+        let Frontend { context, budget, output, long_replies, stats, watches, metrics, .. } = self;
+        let conn = self.conns.get(id)?;
+        let client = Responder { conn, context, budget, output, long_replies, stats, watches, metrics, now };
+        Some(Dispatcher { client, intake: &mut self.intake, results: &mut self.results, digests: &self.digests })
+    }
+
+    /// Runs `act` on the responder of a connection, unless it is gone.
+    #[inline]
+    fn respond<R>(&mut self, id: ConnId, now: Now, act: impl FnOnce(&mut Responder<'_>) -> R) -> Option<R> {
+        self.dispatcher(id, now).map(|mut dispatcher| act(&mut dispatcher.client))
+    }
+
+    fn flush(&mut self, next: impl Fn(&mut VecDeque<ConnId>) -> Option<ConnId>) {
+        self.output.flush_some(next, &mut self.conns, &mut self.budget, &mut self.metrics);
+        if self.output.has_unsent() {
+            self.context.wakeups.flush.notify();
         }
     }
 
-    fn mark_dirty(&mut self, id: ConnId) {
-        // A turn tends to touch the same connection several times in a row, so checking the last entry catches most
-        // duplicates.
-        if self.dirty.back() != Some(&id) {
-            self.dirty.push_back(id);
+    fn release(&mut self, mut conn: Conn) {
+        // Neither side had started an orderly close.
+        if matches!(conn.phase, Phase::Handshake | Phase::Serving) && !conn.link.is_closed() {
+            self.metrics.count(Counter::ConnectionDrop, 1);
+        }
+        conn.link.close();
+        self.intake.backpressure.leave(&mut conn);
+        self.budget.update(&mut conn);
+        self.output.forget(&mut conn);
+        if let Some(LongReply::Listing(listing)) = conn.pipeline.long_reply() {
+            self.tree().borrow_mut().listing_cancel(listing.id());
+        }
+        let Context { shared, index, to_replica, .. } = &self.context;
+        shared.leave(conn.peer().ip());
+        shared.unassign(*index);
+        if conn.session != SessionId::NONE {
+            to_replica.post(ToReplica::Release { origin: self.context.origin(conn.id), session: conn.session });
         }
     }
 
-    fn origin(&self, id: ConnId) -> ClientConn {
-        ClientConn { frontend: self.index, conn: id }
+    fn log_mode(&self) {
+        if self.is_open && self.context.mode != Mode::Idle {
+            tracing::info!(mode = self.context.mode.name(), "serving clients");
+        }
     }
 
-    /// Allocates the id of the connection's next request to the replica.
-    fn next_request_id(&mut self, id: ConnId) -> Option<ReplyTo> {
-        let origin = self.origin(id);
-        let conn = self.conn(id)?;
-        conn.last_request_id = conn.last_request_id.wrapping_add(1);
-        Some(ReplyTo { origin, request_id: conn.last_request_id })
-    }
-
-    fn conn(&mut self, id: ConnId) -> Option<&mut Conn> {
-        let place = self.slots.get_mut(id.slot as usize)?;
-        place.conn.as_mut().filter(|_| place.generation == id.generation)
-    }
-
-    /// Iterates over all connections, for reports.
-    fn all(&self) -> impl Iterator<Item = &Conn> {
-        self.slots.iter().filter_map(|place| place.conn.as_ref())
-    }
-
-    /// Returns the client's address, for logs.
-    fn peer(&mut self, id: ConnId) -> Option<SocketAddr> {
-        self.conn(id).map(|conn| conn.link.peer_addr())
+    /// Checks the totals against the connections. Only the simulator calls this.
+    fn check(&self) {
+        if self.conns.slot_count() <= monitor::CHECKED_MAX {
+            self.conns.check();
+            self.budget.check(&self.conns);
+            self.output.check(&self.conns);
+            self.intake.backpressure.check(&self.conns);
+            Pipeline::check(self.conns.iter().map(|conn| &conn.pipeline), self.context.backlog.get());
+        }
     }
 }

@@ -21,17 +21,17 @@ use tree::tree::Tree;
 use zab::config::EnsembleConfig;
 use zab::outbox::Epochs;
 
+use super::connections::{Connections, listen};
 use super::housekeeping::Housekeeping;
 use super::shutdown::DRAIN_PAUSE;
 use super::turn::Roles;
 use super::wiring::{FrontendEnds, RecoveredData, ReplicaEnds};
-use super::{ExecutorContext, ExecutorState, barrier, member};
+use super::{ExecutorContext, ExecutorState, barrier, frontend_tasks, member, saturation};
+use crate::frontend::Frontend;
 use crate::frontend::connection::incoming::IncomingConnection;
-use crate::frontend::connection::shed;
-use crate::frontend::connection::tasks::{self, Connections};
 use crate::frontend::connection::tls::ClientTlsAcceptor;
+use crate::frontend::context::Context;
 use crate::frontend::settings::FrontendSettings;
-use crate::frontend::{Frontend, saturation};
 use crate::link::messages::ToLink;
 use crate::mailbox::{Inlet, Outlet};
 use crate::replica::log_port::LogPort;
@@ -89,9 +89,8 @@ impl<H: Host> ExecutorState<H> {
         let frontend = frontend.map(|ends| {
             sockets = Some((ends.number, ends.hand_over, ends.take_over));
             let (tree, settings) = (Rc::clone(&tree), Rc::clone(&settings));
-            let mut frontend = Frontend::new((ends.number, frontend_count), settings, tree, ends.to_replica, shared);
-            frontend.requests = Rc::clone(&self.requests);
-            (frontend, ends.from_replica)
+            let context = Context::new((ends.number, frontend_count), settings, tree, ends.to_replica, shared);
+            (Frontend::new(Context { requests: Rc::clone(&self.requests), ..context }), ends.from_replica)
         });
         let roles = Roles::start(frontend, replica, self.links.clone(), mailbox_room);
         self.roles = Some(Rc::clone(&roles));
@@ -136,14 +135,15 @@ impl<H: Host> ExecutorState<H> {
         take_over: Option<Inlet<IncomingConnection>>,
     ) -> Result<(), RunError> {
         let pool = Pool::new();
-        let listener = if take_over.is_none() { Some(tasks::listen(&self.context.config, &pool).await?) } else { None };
-        runtime::spawn(tasks::step_long_answers(Rc::clone(roles))).detach();
-        runtime::spawn(tasks::flush_rest(Rc::clone(roles))).detach();
-        runtime::spawn(tasks::check_connections(Rc::clone(roles))).detach();
-        runtime::spawn(tasks::time_out_status_queries(Rc::clone(roles))).detach();
-        runtime::spawn(tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
-        runtime::spawn(tasks::apply_reloads(Rc::clone(roles), self.context.reloads.clone())).detach();
-        runtime::spawn(shed::serve_orders(Rc::clone(roles))).detach();
+        let listener = if take_over.is_none() { Some(listen(&self.context.config, &pool).await?) } else { None };
+        runtime::spawn(frontend_tasks::step_long_replies(Rc::clone(roles))).detach();
+        runtime::spawn(frontend_tasks::flush_rest(Rc::clone(roles))).detach();
+        runtime::spawn(frontend_tasks::check_connections(Rc::clone(roles))).detach();
+        runtime::spawn(frontend_tasks::time_out_status_queries(Rc::clone(roles))).detach();
+        runtime::spawn(frontend_tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
+        runtime::spawn(frontend_tasks::apply_reloads(Rc::clone(roles), self.context.reloads.clone())).detach();
+        let orders = self.context.shared.shedding.orders[usize::from(number)].clone();
+        runtime::spawn(frontend_tasks::serve_shed_orders(Rc::clone(roles), orders)).detach();
         runtime::spawn(saturation::hint_when_saturated(Rc::clone(roles), H::cpus())).detach();
         let tls = self.context.config.local.tls.clone().zip(self.context.certificates.clone());
         let acceptor = tls.map(|(tls, certificates)| ClientTlsAcceptor::new(tls, certificates));
@@ -155,8 +155,10 @@ impl<H: Host> ExecutorState<H> {
             runtime::spawn(Rc::clone(&connections).take_over(inlet)).detach();
         }
         if let Some(listener) = listener {
-            runtime::spawn(tasks::serve_status_queries(Rc::clone(roles), self.context.status_queries.clone())).detach();
-            runtime::spawn(tasks::serve_node_queries(Rc::clone(roles), self.context.node_queries.clone())).detach();
+            runtime::spawn(frontend_tasks::serve_status_queries(Rc::clone(roles), self.context.status_queries.clone()))
+                .detach();
+            runtime::spawn(frontend_tasks::serve_node_queries(Rc::clone(roles), self.context.node_queries.clone()))
+                .detach();
             roles.frontend().open();
             self.accepting = Some(runtime::spawn(connections.accept(listener, hand_over)));
             if let Some(greeting) = self.context.greeting.take() {

@@ -42,8 +42,8 @@ impl<H: Host> ExecutorState<H> {
             self.end_replica(roles, signal, drain_max).await?;
         }
         if let Some(roles) = self.roles.as_ref().filter(|roles| roles.has_frontend()) {
-            let ended = Rc::clone(&roles.frontend().ended);
-            self.wait_for_replica_end(&ended, drain_max).await?;
+            let wakeups = Rc::clone(&roles.frontend().context().wakeups);
+            self.wait_for_replica_end(&wakeups.ended, drain_max).await?;
             // The last replies have been passed to the kernel. Give slow clients time to read them.
             sleep(LAST_REPLIES_GRACE).await;
             roles.frontend().finish_all();

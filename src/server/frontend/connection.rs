@@ -1,39 +1,41 @@
 //! A frontend's state for one connection. The socket and its buffers belong to `net`.
 //!
-//! Invariant: replies are sent in request order. A request stays in `queue` while an earlier one is unanswered.
+//! Invariant: a closed connection is removed by its reader task, which `resume` wakes if it is waiting.
 
+pub mod backpressure;
+pub mod budget;
 pub mod client_link;
-pub(crate) mod handshake;
 pub mod incoming;
-pub(crate) mod lifecycle;
-mod proxy_port;
+pub(crate) mod proxy_port;
 pub(crate) mod shed;
-pub mod tasks;
+pub(crate) mod table;
 pub mod tls;
 pub(crate) mod wrong_protocol;
 
 use std::collections::VecDeque;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
-use bytes::Bytes;
 use ids::{Millis, SessionId};
 use metrics::RequestLatency;
-use net::buffer::Frame;
 use proto::opcode::OpCode;
 use proto::record::ProxyHello;
+use runtime::clock::Now;
 use runtime::notify::Notify;
 use security::login::SaslState;
+use status::report::java_address;
 use tree::acl::Identity;
 use tree::code::Code;
 use tree::watch_fire::Rewatch;
 
-use super::limits::backpressure::{PauseCause, WaitPosition};
-use super::queue::{Queue, Wait};
+use super::context::Context;
+use super::pipeline::{Pipeline, RequestContext};
 use super::resume::replay::Replay;
-use crate::mailbox::messages::ConnId;
+use crate::mailbox::messages::{ConnId, ToReplica};
+use backpressure::Pause;
+use budget::MemoryUse;
 use client_link::ClientLink;
 
 /// Maximum total size of one connection's identities. Each auth packet may add one, and every ACL with an `auth` entry
@@ -53,19 +55,6 @@ pub enum Phase {
     Closing,
     /// The last reply is in the outbox. Send it and close.
     Finished,
-}
-
-/// Identifies the request that a reply belongs to.
-#[derive(Clone, Copy, Debug)]
-pub struct RequestContext {
-    /// The connection.
-    pub conn: ConnId,
-    /// The request's xid, which the reply echoes.
-    pub xid: i32,
-    /// The operation, or `None` for an unknown opcode.
-    pub op: Option<OpCode>,
-    /// When the request arrived.
-    pub received: Instant,
 }
 
 /// A setWatches or resume request whose watches are restored in slices.
@@ -143,18 +132,6 @@ impl ConnStats {
     }
 }
 
-/// A client's transfer progress at one point in time, used to detect stalls.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
-    /// Bytes received from the client and not yet handled.
-    pub arrived_bytes: usize,
-    /// Bytes not yet sent to the client.
-    pub unread_bytes: usize,
-}
-
-/// Since when a client has made no progress, and its progress at that time.
-pub type Stall = Option<(Instant, Progress)>;
-
 /// The load balancer that forwards a connection on the PROXY protocol port.
 #[derive(Clone, Copy, Debug)]
 pub struct ProxySender {
@@ -164,8 +141,19 @@ pub struct ProxySender {
     pub terminates_tls: bool,
 }
 
+/// A connection's notifications that are not sent yet.
+#[derive(Default)]
+pub(crate) struct Notifications {
+    /// Bytes added since the last flush.
+    pub unflushed_bytes: usize,
+    /// Bytes added since the outbox was last empty.
+    pub unsent_bytes: usize,
+    /// The frames that wait for a listing to finish.
+    pub held: Vec<u8>,
+}
+
 /// One connection.
-pub struct Conn {
+pub(crate) struct Conn {
     /// The connection's id on this frontend.
     pub id: ConnId,
     /// The socket, shared with the task that reads it.
@@ -191,45 +179,25 @@ pub struct Conn {
     /// The state of its SASL exchange.
     pub login: SaslState,
     /// Requests that are not answered yet.
-    pub queue: Queue,
+    pub pipeline: Pipeline,
     /// The setWatches or resume request in progress. No further request is read until it is answered.
     pub rewatch: Option<Box<PendingRewatch>>,
     /// Set from a proxy's first resume request until the reply to its last.
     pub replay: Option<Box<Replay>>,
-    /// Bytes of notifications added since the last flush. If there are any, the connection is listed for a flush.
-    pub unflushed_bytes: usize,
-    /// Encoded notifications that wait for a listing to finish.
-    pub held: Vec<Bytes>,
-    /// Bytes of notifications added since the outbox was last empty.
-    pub notified_bytes: usize,
+    pub notifications: Notifications,
     /// The part of a tick in which the session was last touched. Skipping further touches in it saves a message per
     /// frame.
-    pub touched_tick: i64,
-    /// The number of requests sent to the replica so far.
-    pub last_request_id: u32,
-    /// Since when its received requests have been held back by backpressure.
-    pub held_since: Option<Instant>,
-    /// Why reading is paused, and the connection's position in that wait queue.
-    pub place: Option<(PauseCause, WaitPosition)>,
-    /// The connection has been woken to write, but its task has not run yet.
-    pub is_called: bool,
-    /// Bytes received and not yet handled. A partly received frame counts in full once it has been admitted.
-    pub received_bytes: usize,
-    /// The part of `received_bytes` that has actually arrived.
-    pub arrived_bytes: usize,
-    /// The connection's memory usage in bytes, as last computed.
-    pub weight: usize,
-    /// Unsent reply bytes at the last periodic check.
-    pub unread_bytes: usize,
-    /// Stall tracking, maintained only while memory is short.
-    pub stall: Stall,
+    touched_tick: i64,
+    pub pause: Pause,
+    pub memory: MemoryUse,
     /// Statistics for `cons`.
     pub stats: ConnStats,
 }
 
 impl Conn {
     /// Creates the state of a newly accepted connection.
-    pub fn new(id: ConnId, link: Rc<dyn ClientLink>, queue: Queue, address: &str, wall: Millis) -> Conn {
+    pub fn new(id: ConnId, link: Rc<dyn ClientLink>, pipeline: Pipeline, wall: Millis) -> Conn {
+        let address = &java_address(link.peer_addr().ip());
         Conn {
             id,
             link,
@@ -243,29 +211,53 @@ impl Conn {
             is_pinned: false,
             identities: Arc::from([Identity::new("ip", address)]),
             login: SaslState::default(),
-            queue,
+            pipeline,
             rewatch: None,
             replay: None,
-            unflushed_bytes: 0,
-            held: Vec::new(),
-            notified_bytes: 0,
+            notifications: Notifications::default(),
             touched_tick: i64::MIN,
-            last_request_id: 0,
-            held_since: None,
-            place: None,
-            is_called: false,
-            received_bytes: 0,
-            arrived_bytes: 0,
-            weight: 0,
-            unread_bytes: 0,
-            stall: None,
+            pause: Pause::default(),
+            memory: MemoryUse::default(),
             stats: ConnStats::new(wall),
         }
     }
 
-    /// Returns whether the first queued request is a listing in progress. Notifications must wait until it ends.
-    pub fn is_listing(&self) -> bool {
-        matches!(self.queue.front().map(|entry| &entry.wait), Some(Wait::Listing(_)))
+    /// Returns the client's address.
+    pub fn peer(&self) -> SocketAddr {
+        self.link.peer_addr()
+    }
+
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.unsigned_abs().into())
+    }
+
+    /// Reports to the replica that the session is alive, unless that was done very recently.
+    #[inline]
+    pub fn touch(&mut self, context: &Context, now: Now) {
+        let interval = touch_interval(now.monotonic.to_i64(), self.timeout_ms.into(), context.settings.tick_time_ms);
+        if std::mem::replace(&mut self.touched_tick, interval) != interval {
+            context.to_replica.post(ToReplica::Touch(self.session));
+        }
+    }
+
+    /// Reads no further request. The outstanding ones are still answered.
+    pub fn stop_reading(&mut self) {
+        if self.phase != Phase::Finished {
+            self.phase = Phase::Closing;
+        }
+    }
+
+    /// Makes the reader task send the remaining replies and close the connection.
+    pub fn finish(&mut self) {
+        self.phase = Phase::Finished;
+        self.resume.notify();
+    }
+
+    /// Closes the connection without a reply.
+    pub fn close(&mut self) {
+        self.phase = Phase::Closing;
+        self.link.close();
+        self.resume.notify();
     }
 
     /// Returns the address at the other end of the TCP connection, which may be a load balancer's.
@@ -324,10 +316,28 @@ pub fn op_letters(op: Option<OpCode>) -> &'static str {
     }
 }
 
-/// Bytes of a request header.
-pub(super) const HEADER_LEN: usize = 8;
+/// Identifies the part of a tick in which one touch is enough.
+///
+/// Expiry is rounded up to a tick, so on the leader one touch per tick is exact. A follower's ticks are not aligned
+/// with the leader's, so its sessions can expire early by the length of one part. That length must stay well below the
+/// safety margin of a client's lease, which is 1/20 of the timeout.
+fn touch_interval(now_ms: i64, timeout_ms: i64, tick_time_ms: i64) -> i64 {
+    const TOUCHES_PER_TIMEOUT: i64 = 64;
+    let expiry_ms = now_ms + timeout_ms;
+    expiry_ms - expiry_ms.rem_euclid(tick_time_ms) % (timeout_ms / TOUCHES_PER_TIMEOUT).max(1)
+}
 
-/// Returns the bytes after the request header.
-pub(super) fn body_of(frame: Frame<'_>) -> &[u8] {
-    &frame.bytes()[HEADER_LEN..]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a follower reported one frame per tick, so the leader could expire a session almost a tick before
+    /// its timeout.
+    #[test]
+    fn touches_are_skipped_only_briefly_and_never_into_the_next_tick() {
+        let interval = |now_ms| touch_interval(now_ms, 4_000, 2_000);
+        assert_eq!(interval(0), interval(61));
+        assert_ne!(interval(0), interval(62));
+        assert_ne!(interval(1_999), interval(2_000));
+    }
 }

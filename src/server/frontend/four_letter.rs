@@ -19,17 +19,18 @@ use runtime::clock::Now;
 use status::command::FourLetterCommand;
 use status::host::{self, environment};
 use status::mntr;
-use status::report::{self, Bucket, ConnSessionStatus, ConnStatus, GlobalSessions, ServerSummary, Sessions};
+use status::report::{self, Bucket, ConnStatus, GlobalSessions, ServerSummary, Sessions};
 use status::roles::{Expiries, FrontendStatus, Mode, by_path, watch_totals};
 use status::status_report::StatusReport;
 use tree::acl::AclList;
 use tree::tree::{CONFIG, Tree};
 use tree::watch::WatchTotals;
 
-use super::connection::{Conn, Phase};
-use super::inspect::status_query::StatusQuery;
-use super::{Frontend, ReaderAction};
-use crate::mailbox::messages::ConnId;
+use super::ReaderAction;
+use super::context::Context;
+use super::digests::Digests;
+use super::inspect::status_query::{Requester, StatusQueries, StatusQuery};
+use super::responder::Responder;
 
 /// ZooKeeper's default trace mask.
 pub const TRACE_MASK_DEFAULT: i64 = 306;
@@ -37,59 +38,52 @@ pub const TRACE_MASK_DEFAULT: i64 = 306;
 /// The output of a member without a leader for commands that need one.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
-/// Length of a command, and of `stmk` followed by its mask.
+/// Length of a command. A mask follows `stmk`.
 const COMMAND_LEN: usize = 4;
-const STMK_LEN: usize = 12;
 
-impl Frontend {
-    /// Handles a four-letter command at the start of the connection. Returns `None` if there is none, or not yet.
-    pub(super) fn four_letter_command(
-        &mut self,
-        id: ConnId,
-        inbox: &mut ReceiveBuffer,
-        now: Now,
-    ) -> Option<ReaderAction> {
-        let word = FourLetterCommand::from_bytes(*inbox.bytes().first_chunk::<COMMAND_LEN>()?)?;
-        let mask = inbox.bytes().get(COMMAND_LEN..STMK_LEN).map(|bytes| bytes.try_into().map(i64::from_be_bytes));
-        let refusal = word.refusal(&self.settings.whitelist);
-        if word == FourLetterCommand::Stmk && mask.is_none() && refusal.is_none() {
-            return Some(ReaderAction::Receive);
-        }
-        let member_list = inbox.bytes().starts_with(roster::COMMAND.as_bytes()).then(|| self.member_list()).flatten();
-        inbox.skip(inbox.bytes().len());
-        self.metrics.packets_received += 1;
-        self.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
-        if let Some(conn) = self.conn(id) {
-            conn.stats.received += 1;
-        }
-        let text = match refusal.or(member_list) {
-            Some(text) => text,
-            None if self.mode == Mode::Idle && word.needs_a_leader() => NOT_SERVING.to_owned(),
-            None => match self.local_command_output(word, mask.and_then(Result::ok)) {
-                Some(text) => text,
-                None => {
-                    self.query_status_for_client(id, word, now);
-                    return Some(ReaderAction::Wait);
-                }
-            },
-        };
-        self.send_command_output(id, &text);
-        Some(ReaderAction::Finish)
+/// Handles the command with which a connection starts.
+pub(super) fn run(
+    client: &mut Responder<'_>,
+    command: FourLetterCommand,
+    inbox: &mut ReceiveBuffer,
+    queries: &mut StatusQueries,
+    digests: &Digests,
+) -> ReaderAction {
+    let reporter = Reporter::new(client.context, digests);
+    let mask = inbox.bytes()[COMMAND_LEN..].first_chunk().copied().map(i64::from_be_bytes);
+    let refusal = command.refusal(&client.context.settings.whitelist);
+    if command == FourLetterCommand::Stmk && mask.is_none() && refusal.is_none() {
+        return ReaderAction::Receive;
     }
+    let member_list = inbox.bytes().starts_with(roster::COMMAND.as_bytes()).then(|| reporter.member_list()).flatten();
+    inbox.skip(inbox.bytes().len());
+    client.metrics.packets_received += 1;
+    client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
+    client.conn.stats.received += 1;
+    let Some(text) = refusal.or(member_list).or_else(|| reporter.local_command_output(command, mask)) else {
+        client.conn.stop_reading();
+        queries.begin(Requester::Client(client.conn.id), command, client.context, client.now);
+        return ReaderAction::Wait;
+    };
+    client.reply_with_text(&text);
+    ReaderAction::Finish
+}
 
-    /// Sends a command's output and ends the connection.
-    pub(super) fn send_command_output(&mut self, id: ConnId, text: &str) {
-        self.metrics.packets_sent += 1;
-        if let Some(conn) = self.conn(id) {
-            conn.link.outbox().raw(text.as_bytes());
-        }
-        self.mark_dirty(id);
-        self.finish(id);
+/// Formats the output of commands.
+pub(super) struct Reporter<'a> {
+    context: &'a Context,
+    digests: &'a Digests,
+}
+
+impl<'a> Reporter<'a> {
+    pub fn new(context: &'a Context, digests: &'a Digests) -> Reporter<'a> {
+        Reporter { context, digests }
     }
 
     /// Returns the output of a command that needs only this frontend's state, or `None` for other commands.
-    fn local_command_output(&self, word: FourLetterCommand, mask: Option<i64>) -> Option<String> {
-        Some(match word {
+    fn local_command_output(&self, command: FourLetterCommand, mask: Option<i64>) -> Option<String> {
+        Some(match command {
+            _ if self.context.mode == Mode::Idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
             FourLetterCommand::Ruok => "imok".to_owned(),
             FourLetterCommand::Conf => self.conf(),
             FourLetterCommand::Envi => envi(),
@@ -97,29 +91,20 @@ impl Frontend {
                 let (data, log) = self.directory_sizes();
                 format!("datadir_size: {data}\nlogdir_size: {log}\n")
             }
-            FourLetterCommand::Isro if !self.serves_clients() || self.shared.shedding.is_draining() => {
+            FourLetterCommand::Isro if !self.context.serves_clients() || self.context.shared.shedding.is_draining() => {
                 "null".to_owned()
             }
-            FourLetterCommand::Isro if self.mode == Mode::ReadOnly => "ro".to_owned(),
+            FourLetterCommand::Isro if self.context.mode == Mode::ReadOnly => "ro".to_owned(),
             FourLetterCommand::Isro => "rw".to_owned(),
-            FourLetterCommand::Gtmk => self.shared.trace_mask().to_string(),
+            FourLetterCommand::Gtmk => self.context.shared.trace_mask().to_string(),
             FourLetterCommand::Stmk => {
-                let mask = mask.unwrap_or(self.shared.trace_mask());
-                self.shared.set_trace_mask(mask);
+                let mask = mask.unwrap_or(self.context.shared.trace_mask());
+                self.context.shared.set_trace_mask(mask);
                 mask.to_string()
             }
             FourLetterCommand::Hash => self.hash(),
             FourLetterCommand::TelnetClose => String::new(),
-            FourLetterCommand::Srvr
-            | FourLetterCommand::Stat
-            | FourLetterCommand::Cons
-            | FourLetterCommand::Crst
-            | FourLetterCommand::Srst
-            | FourLetterCommand::Mntr
-            | FourLetterCommand::Dump => return None,
-            FourLetterCommand::Wchs | FourLetterCommand::Wchc | FourLetterCommand::Wchp | FourLetterCommand::Page => {
-                return None;
-            }
+            _ => return None,
         })
     }
 
@@ -127,7 +112,7 @@ impl Frontend {
     pub(super) fn status_query_output(&self, query: &StatusQuery, now: Now) -> String {
         match query.command {
             // The leader was lost meanwhile.
-            word if self.mode == Mode::Idle && word.needs_a_leader() => NOT_SERVING.to_owned(),
+            command if self.context.mode == Mode::Idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
             FourLetterCommand::Srvr => report::srvr(&self.summary(query)) + self.draining_line(),
             FourLetterCommand::Stat => report::stat(&self.summary(query), &connections(query)) + self.draining_line(),
             FourLetterCommand::Cons => report::cons(&connections(query)),
@@ -138,17 +123,17 @@ impl Frontend {
             FourLetterCommand::Wchs => wchs(query),
             FourLetterCommand::Wchc => wchc(query),
             FourLetterCommand::Wchp => wchp(query),
-            word => unreachable!("{word:?} needs no status query"),
+            command => unreachable!("{command:?} needs no status query"),
         }
     }
 
     /// Returns the line with which `srvr` and `stat` end during a drain. ZooKeeper has no such line.
     fn draining_line(&self) -> &'static str {
-        if self.shared.shedding.is_draining() { "Refusing clients: draining\n" } else { "" }
+        if self.context.shared.shedding.is_draining() { "Refusing clients: draining\n" } else { "" }
     }
 
     fn summary(&self, query: &StatusQuery) -> ServerSummary {
-        let tree = self.tree.borrow();
+        let tree = self.context.tree.borrow();
         ServerSummary {
             latency: query.metrics.requests,
             received: query.metrics.packets_received,
@@ -156,16 +141,11 @@ impl Frontend {
             connections: sum(query, |frontend| frontend.connections),
             outstanding: sum(query, |frontend| frontend.in_process),
             zxid: tree.last_zxid(),
-            mode: self.mode.name(),
-            is_read_only: self.mode == Mode::ReadOnly,
+            mode: self.context.mode.name(),
+            is_read_only: self.context.mode == Mode::ReadOnly,
             node_count: tree.node_count() as u64 + 1,
-            proposals: (self.mode == Mode::Leader).then_some(query.metrics.proposals),
+            proposals: (self.context.mode == Mode::Leader).then_some(query.metrics.proposals),
         }
-    }
-
-    /// Returns the status of this frontend's connections, for `cons` and `stat`.
-    pub(super) fn connections(&self) -> Vec<ConnStatus> {
-        self.all().map(conn_status).collect()
     }
 
     fn dump(&self, query: &StatusQuery, now: Now) -> String {
@@ -174,7 +154,7 @@ impl Frontend {
             let ids = |ids: &[SessionId]| ids.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
             expiries.iter().map(|(due, sessions)| Bucket { due: wall_at(*due), lines: ids(sessions) }).collect()
         };
-        let tree = self.tree.borrow();
+        let tree = self.context.tree.borrow();
         let sessions = Sessions {
             local: query.replica.local_expiries.as_ref().map(to_buckets),
             global: match &query.replica.expiries {
@@ -184,7 +164,7 @@ impl Frontend {
         };
         let ephemerals = ephemerals(&tree);
         let mut by_due: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        let idle_ms = i64::from(self.settings.config.local.sessionless_timeout_ms);
+        let idle_ms = i64::from(self.context.settings.config.local.sessionless_timeout_ms);
         for (peer, session, timeout_ms) in query.frontends.iter().flat_map(|frontend| &frontend.timeouts) {
             let due = now.monotonic.to_i64() + i64::from(*timeout_ms).max(idle_ms);
             let line = format!("ip: {} sessionId: 0x{:x}", report::java_socket(*peer), session.to_i64());
@@ -197,7 +177,7 @@ impl Frontend {
 
     fn hash(&self) -> String {
         let mut out = String::new();
-        for (zxid, digest) in &self.digests {
+        for (zxid, digest) in self.digests.recent() {
             let _ = writeln!(out, "{:x}: {}", zxid.to_wire(), *digest as i64);
         }
         out
@@ -205,18 +185,18 @@ impl Frontend {
 
     fn mntr(&self, query: &StatusQuery, now: Now) -> String {
         let gauges = self.gauges(query, now);
-        mntr::text(&gauges, &query.metrics, self.settings.config.local.operators.metrics.is_some())
+        mntr::text(&gauges, &query.metrics, self.context.settings.config.local.operators.metrics.is_some())
     }
 
     /// Builds the status report, including the details that the query's command needs.
     pub(super) fn report(&self, query: &mut StatusQuery, now: Now) -> StatusReport {
-        let tree = self.tree.borrow();
+        let tree = self.context.tree.borrow();
         let membership = tree.get(CONFIG).and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
-        let is_about = |word| query.command == word;
+        let is_about = |command| query.command == command;
         StatusReport {
-            mode: self.mode,
+            mode: self.context.mode,
             summary: self.summary(query),
-            uptime_ms: now.monotonic.to_i64() - self.mode_since.to_i64(),
+            uptime_ms: now.monotonic.to_i64() - self.context.mode_since.to_i64(),
             sessions: tree.sessions().len(),
             data_bytes: tree.approximate_data_size(),
             membership: membership.unwrap_or_default(),
@@ -224,7 +204,7 @@ impl Frontend {
             gauges: if is_about(FourLetterCommand::Mntr) { self.gauges(query, now) } else { String::new() },
             ephemerals: if is_about(FourLetterCommand::Dump) { ephemerals(&tree) } else { Vec::new() },
             digests: if is_about(FourLetterCommand::Hash) {
-                self.digests.iter().copied().collect()
+                self.digests.recent().iter().copied().collect()
             } else {
                 Vec::new()
             },
@@ -238,11 +218,11 @@ impl Frontend {
     fn gauges(&self, query: &StatusQuery, now: Now) -> String {
         let mut out = String::new();
         line(&mut out, "", "version", VERSION_TEXT);
-        let tree = self.tree.borrow();
+        let tree = self.context.tree.borrow();
         let (metrics, replica) = (&query.metrics, &query.replica);
-        mntr::states(&mut out, self.mode, replica.ensemble.as_ref());
+        mntr::states(&mut out, self.context.mode, replica.ensemble.as_ref());
         let (requests, responses) = (&metrics.requests, metrics.responses);
-        let [plain_from_here, plain_from_afar] = self.shared.plain_connections();
+        let [plain_from_here, plain_from_afar] = self.context.shared.plain_connections();
         let gauges: [(&str, i64); 32] = [
             ("min_latency", requests.min_ms as i64),
             ("max_latency", requests.max_ms as i64),
@@ -250,7 +230,7 @@ impl Frontend {
             ("packets_sent", metrics.packets_sent as i64),
             ("num_alive_connections", sum(query, |frontend| frontend.connections) as i64),
             ("outstanding_requests", sum(query, |frontend| frontend.in_process) as i64),
-            ("uptime", now.monotonic.to_i64() - self.mode_since.to_i64()),
+            ("uptime", now.monotonic.to_i64() - self.context.mode_since.to_i64()),
             ("znode_count", tree.node_count() as i64 + 1),
             ("watch_count", sum(query, |frontend| frontend.watch_count) as i64),
             ("ephemerals_count", tree.ephemeral_count() as i64),
@@ -262,18 +242,18 @@ impl Frontend {
             ("last_client_response_size", responses.last),
             ("max_client_response_size", responses.max),
             ("min_client_response_size", responses.min),
-            ("auth_failed_count", self.shared.failed_auths() as i64),
+            ("auth_failed_count", self.context.shared.failed_auths() as i64),
             ("non_mtls_remote_conn_count", plain_from_afar as i64),
             ("non_mtls_local_conn_count", plain_from_here as i64),
-            ("outstanding_tls_handshake", self.shared.handshakes() as i64),
+            ("outstanding_tls_handshake", self.context.shared.handshakes() as i64),
             ("log_has_room", i64::from(replica.has_room)),
             ("outstanding_txns", replica.outstanding as i64),
             ("connection_memory_bytes", sum(query, |frontend| frontend.held_bytes) as i64),
-            ("connection_memory_limit_bytes", self.settings.connection_memory_bytes as i64),
+            ("connection_memory_limit_bytes", self.context.settings.connection_memory_bytes as i64),
             ("result_buffer_bytes", sum(query, |frontend| frontend.result_bytes) as i64),
             ("connections_not_read", sum(query, |frontend| frontend.not_read) as i64),
-            ("draining", i64::from(self.shared.shedding.is_draining())),
-            ("self_heal_waiting", i64::from(self.shared.is_damaged())),
+            ("draining", i64::from(self.context.shared.shedding.is_draining())),
+            ("self_heal_waiting", i64::from(self.context.shared.is_damaged())),
             ("longest_turn_ms", metrics.longest_turn_ms() as i64),
             ("log_messages_dropped", logging::dropped() as i64),
         ];
@@ -286,7 +266,7 @@ impl Frontend {
         if let Some(ensemble) = &replica.ensemble {
             mntr::ensemble(&mut out, ensemble, metrics.proposals);
         }
-        self.shared.scrubbing.write_gauges(&mut out);
+        self.context.shared.scrubbing.write_gauges(&mut out);
         mntr::certificates(&mut out);
         mntr::quotas(&mut out, &tree);
         out
@@ -337,29 +317,4 @@ fn wchp(query: &StatusQuery) -> String {
 fn envi() -> String {
     let lines: String = environment().iter().map(|(key, value)| format!("{key}={value}\n")).collect();
     format!("Environment:\n{lines}")
-}
-
-fn conn_status(conn: &Conn) -> ConnStatus {
-    let stats = &conn.stats;
-    let session = (conn.session != SessionId::NONE && conn.phase != Phase::Establishing).then(|| ConnSessionStatus {
-        id: conn.session,
-        last_op: stats.last_op,
-        established_ms: stats.established.to_i64(),
-        timeout_ms: conn.timeout_ms,
-        last_cxid: stats.last_cxid,
-        last_zxid: stats.last_zxid,
-        last_response_ms: stats.last_response.to_i64(),
-        last_latency_ms: stats.last_latency_ms,
-        latency: stats.latency,
-    });
-    ConnStatus {
-        is_secure: conn.link.is_sealed(),
-        peer: conn.link.peer_addr(),
-        reading: conn.phase != Phase::Closing && conn.phase != Phase::Finished,
-        writing: conn.link.pending_bytes() > 0,
-        queued: conn.queue.backlog().requests,
-        received: stats.received,
-        sent: stats.sent,
-        session,
-    }
 }

@@ -1,45 +1,49 @@
-//! Handles the messages that the replica sends to this frontend.
+//! Handles the messages that the replica sends to this frontend. A committed transaction is applied to the tree. Its
+//! watchers are then notified (`watching.rs`), and its client gets the reply (`responder.rs`).
 //!
 //! Invariant: messages are handled in the order in which they were sent. A message for a closed connection is dropped.
-//! Its slot may have been reused, but then with a different generation.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ids::Zxid;
-use metrics::{Counter, Latency, Summary};
+use ids::{SessionId, Zxid};
+use metrics::{Latency, Summary};
 use process::memory;
-use proto::opcode::OpCode;
 use runtime::clock::Now;
+use runtime::work;
+use status::command::FourLetterCommand;
 use status::roles::Mode;
 use tree::code::Code;
+use tree::txn::TxnOp;
 
-use super::Frontend;
-use super::connection::Phase;
-use super::queue::{Backlog, Wait};
-use crate::mailbox::messages::{ConnId, ToFrontend};
+use super::connection::{Conn, Phase};
+use super::dispatch::Dispatcher;
+use super::inspect::status_query::Requester;
+use super::pipeline::{Answer, Backlog};
+use super::watching::Notifier;
+use super::{Frontend, control, handshake, resume};
+use crate::mailbox::messages::{ClientConn, Committed, ConnId, ReplyTo, ToFrontend};
 use crate::monitor;
 
 impl Frontend {
     /// Handles messages. Returns the zxid of the last transaction applied, if any.
     pub fn take(&mut self, messages: impl Iterator<Item = ToFrontend>, now: Now) -> Option<Zxid> {
         let (mut applied, mut commits) = (None, 0);
-        let (began, before) = (runtime::now(), self.waiting.get());
+        let (began, before) = (runtime::now(), self.context.backlog.get());
         for message in messages {
-            monitor::notify(|monitor| monitor.on_reply(self.index, &message));
-            if let ToFrontend::Committed(batch) = &message {
-                if applied.is_none() {
-                    self.flush_dirty(VecDeque::pop_front);
-                }
-                self.flush_excess_notifications();
-                for committed in batch.iter() {
-                    self.apply(committed, now);
-                    monitor::notify(|monitor| monitor.on_applied(&committed.txn, &self.tree.borrow()));
-                    applied = Some(committed.txn.zxid);
-                    commits += 1;
-                }
-            } else {
+            monitor::notify(|monitor| monitor.on_reply(self.context.index, &message));
+            let ToFrontend::Committed(batch) = &message else {
                 self.take_one(message, now);
+                continue;
+            };
+            if applied.is_none() {
+                self.flush(VecDeque::pop_front);
+            }
+            self.output.flush_excess(&mut self.conns, &mut self.budget);
+            for committed in batch.iter() {
+                self.apply(committed, now);
+                monitor::notify(|monitor| monitor.on_applied(&committed.txn, &self.tree().borrow()));
+                (applied, commits) = (Some(committed.txn.zxid), commits + 1);
             }
         }
         if applied.is_some() {
@@ -49,9 +53,168 @@ impl Frontend {
         applied
     }
 
+    /// Prefetches the nodes that are about to change; see [`Tree::prefetch`](tree::tree::Tree::prefetch).
+    pub fn prefetch_committed(&self, messages: &[ToFrontend]) {
+        let committed = messages.iter().flat_map(|message| match message {
+            ToFrontend::Committed(batch) => &batch[..],
+            _ => &[],
+        });
+        self.tree().borrow().prefetch_txns(committed.map(|next| (&next.txn, &next.hashes)));
+    }
+
+    fn apply(&mut self, committed: &Committed, now: Now) {
+        let txn = &committed.txn;
+        let reply_to = committed.reply_to.filter(|reply_to| reply_to.origin.frontend == self.context.index);
+        if let Some(reply_to) = reply_to {
+            self.respond(reply_to.origin.conn, now, |client| client.answer_before_write());
+        }
+        work::charge(committed.work_units());
+        let Frontend { context, conns, output, watches, effects, results, digests, metrics, .. } = self;
+        let keeps_results = resume::keeps_results(context, results);
+        effects.set_skips_changes(watches.is_empty() && !keeps_results);
+        // Every frontend applies every transaction, but only the first one counts and audits it.
+        if context.index == 0 {
+            metrics.namespaces.written(&txn.op);
+            if let TxnOp::CloseSession { .. } = txn.op {
+                output.audit.on_session_end(txn.session, context);
+            }
+        }
+        let result = context.tree.borrow_mut().apply_hashed(txn, committed.hashes, effects);
+        digests.on_applied(txn.zxid, effects, context, metrics);
+        if keeps_results {
+            results.record(txn, &result, effects);
+        }
+        if !watches.is_empty() {
+            Notifier { watches, conns, output, schemes: &context.settings.schemes, metrics }.notify(effects, txn.zxid);
+        }
+        effects.clear();
+        // If the connection has closed meanwhile, there is no reply, but the write still takes effect.
+        if let Some(ReplyTo { origin: ClientConn { conn, .. }, request_id }) = reply_to {
+            output.audit.on_result((conn, request_id), Some((txn, &result)), &context.settings);
+            match conns.get(conn).is_some_and(|conn| conn.session == SessionId::NONE) {
+                true => self.end_handshake(conn, txn.session, true, Some(committed), now),
+                false => self.respond(conn, now, |client| client.on_committed(request_id, committed, &result)),
+            };
+        }
+        // A connection that requested the close is still sending the reply.
+        if let TxnOp::CloseSession { .. } = txn.op
+            && let Some(conn) = self.conns.unbind(txn.session).filter(|conn| conn.phase != Phase::Finished)
+        {
+            conn.close();
+        }
+    }
+
+    /// Returns `None` if the message is for a connection that is gone.
+    fn take_one(&mut self, message: ToFrontend, now: Now) -> Option<()> {
+        match message {
+            ToFrontend::Committed(_) => unreachable!("the caller handles commits"),
+            ToFrontend::Refused { conn, request_id, code } => self.on_result(conn, request_id, Some(code), now)?,
+            ToFrontend::Dropped { conn, request_id } => self.on_result(conn, request_id, None, now)?,
+            ToFrontend::Closed { conn, request_id } => self.on_result(conn, request_id, Some(Code::Ok), now)?,
+            ToFrontend::Synced { conn, request_id } => {
+                self.respond(conn, now, |client| client.on_synced(request_id))?
+            }
+            ToFrontend::SessionGranted { conn, session } => self.end_handshake(conn, session, true, None, now)?,
+            ToFrontend::Unknown { conn, session } => self.end_handshake(conn, session, false, None, now)?,
+            ToFrontend::Ahead { conn, seen } => {
+                let (conn, applied) = (self.conns.get(conn)?, self.context.tree.borrow().last_zxid());
+                tracing::warn!(peer = %conn.peer(), %seen, %applied, "refusing a client that has seen a later state than this server; it must try another");
+                conn.close();
+            }
+            ToFrontend::Disconnect(conn) => {
+                let conn = self.conns.get(conn)?;
+                tracing::debug!(peer = %conn.peer(), session = %conn.session, "closing a connection: its session has moved or expired");
+                conn.close();
+            }
+            // The connection is closed when the transaction is applied.
+            ToFrontend::Expiring(conn) => self.conns.get(conn)?.stop_reading(),
+            // `end_turn` resumes the paused connections.
+            ToFrontend::LogCaughtUp => {}
+            ToFrontend::SetMode { mode, config } => {
+                config
+                    .iter()
+                    .for_each(|(version, text, time)| self.tree().borrow_mut().set_config(text, *version, *time));
+                self.set_mode(mode, now);
+            }
+            ToFrontend::Suspend => {
+                (self.context.mode, self.context.is_suspended, self.context.mode_since) =
+                    (Mode::Idle, true, now.monotonic);
+            }
+            ToFrontend::Replace(tree) => {
+                memory::discard(self.tree().replace(Arc::unwrap_or_clone(tree)));
+                self.on_tree_replaced();
+            }
+            ToFrontend::Replaced => self.on_tree_replaced(),
+            ToFrontend::QueryStatus(id, command) => self.send_status(id, command),
+            ToFrontend::Status(id, status) => {
+                let query = self.intake.status_queries.on_part(id, *status)?;
+                self.end_status_query(query, now);
+            }
+            ToFrontend::Controlled(call, reply) => {
+                control::log_result(&call, &reply, &mut self.output.audit, &self.context.settings);
+                let (ReplyTo { origin, request_id }, record) = (call.reply_to, proto::jute::encode(&*reply).into());
+                self.respond(origin.conn, now, |client| client.on_result(request_id, Some(Answer::Record(record))))?;
+            }
+            ToFrontend::Executing(call) => {
+                control::log_execution(&call, &mut self.output.audit, &self.context.settings)
+            }
+            ToFrontend::Describe(envelope) => {
+                self.query_status(Requester::Control(envelope), FourLetterCommand::Stat, now)
+            }
+            ToFrontend::End => self.context.wakeups.ended.notify(),
+        }
+        Some(())
+    }
+
+    fn on_result(&mut self, conn: ConnId, request_id: u32, code: Option<Code>, now: Now) -> Option<()> {
+        self.output.audit.on_result((conn, request_id), None, &self.context.settings);
+        self.respond(conn, now, |client| client.on_result(request_id, code.map(Answer::Refusal)))
+    }
+
+    /// `created` is the transaction of a new global session.
+    fn end_handshake(
+        &mut self,
+        conn: ConnId,
+        session: SessionId,
+        is_granted: bool,
+        created: Option<&Committed>,
+        now: Now,
+    ) -> Option<()> {
+        let Dispatcher { mut client, results, .. } = self.dispatcher(conn, now)?;
+        let turn = client.conn.pipeline.on_handshake_result()?;
+        created.iter().for_each(|committed| client.stats.slow.on_write(*turn, committed, client.context, now));
+        handshake::respond(&mut client, turn, session, is_granted, results);
+        is_granted.then(|| self.conns.bind(session, conn))
+    }
+
+    /// Sets the server's mode. If it does not serve clients, closes their connections so that they try another member.
+    fn set_mode(&mut self, mode: Mode, now: Now) {
+        self.context.is_suspended = false;
+        if std::mem::replace(&mut self.context.mode, mode) != mode {
+            self.context.mode_since = now.monotonic;
+            self.log_mode();
+        }
+        if mode == Mode::Idle {
+            // A leader that turns its clients away still executes their writes, so it keeps them for the audit log.
+            self.output.audit.forget_all();
+            self.digests.publish(&self.context);
+        } else if mode != Mode::ReadOnly {
+            self.results.on_caught_up();
+        }
+        if !self.context.serves_clients() {
+            self.conns.iter_mut().filter(|conn| conn.phase != Phase::Handshake).for_each(Conn::close);
+        }
+    }
+
+    fn on_tree_replaced(&mut self) {
+        self.digests.on_tree_replaced(&self.context);
+        self.results.on_tree_replaced();
+        self.tree_replacements += 1;
+    }
+
     /// Records how a batch of transactions affected the queued requests.
     fn record_batch(&mut self, before: Backlog, commits: u64) {
-        let after = self.waiting.get();
+        let after = self.context.backlog.get();
         self.metrics.record(Summary::CommitsWaiting, commits);
         let issued = before.writes.saturating_sub(after.writes) as u64;
         // Transactions from other members' clients do not affect the queues here.
@@ -72,113 +235,5 @@ impl Frontend {
         ] {
             self.metrics.record(summary, value);
         }
-    }
-
-    /// Prefetches the nodes that are about to change; see [`Tree::prefetch`](tree::tree::Tree::prefetch).
-    pub fn prefetch_committed(&self, messages: &[ToFrontend]) {
-        let committed = messages.iter().flat_map(|message| match message {
-            ToFrontend::Committed(batch) => &batch[..],
-            _ => &[],
-        });
-        self.tree.borrow().prefetch_txns(committed.map(|next| (&next.txn, &next.hashes)));
-    }
-
-    fn take_one(&mut self, message: ToFrontend, now: Now) {
-        match message {
-            ToFrontend::Committed(_) => unreachable!("the caller handles commits"),
-            ToFrontend::Refused { conn, request_id, code } => self.refused(conn, request_id, code, now),
-            ToFrontend::Dropped { conn, request_id } => self.dropped(conn, request_id, now),
-            ToFrontend::Closed { conn, request_id } => self.refused(conn, request_id, Code::Ok, now),
-            ToFrontend::Synced { conn, request_id } => self.synced(conn, request_id, now),
-            ToFrontend::SessionGranted { conn, session } => self.attached(conn, session, now),
-            ToFrontend::Unknown { conn, session } => self.unknown_session(conn, session, now),
-            ToFrontend::Ahead { conn, seen } => self.reject_client_ahead(conn, seen),
-            ToFrontend::Disconnect(conn) => self.disconnect_client(conn),
-            ToFrontend::Expiring(conn) => {
-                // Ignore further requests. The connection is closed when the transaction is applied.
-                if let Some(conn) = self.conn(conn).filter(|conn| conn.phase != Phase::Finished) {
-                    conn.phase = Phase::Closing;
-                }
-            }
-            // `end_turn` resumes the paused connections.
-            ToFrontend::LogCaughtUp => {}
-            ToFrontend::SetMode { mode, config } => {
-                if let Some((version, text, time)) = config {
-                    self.tree.borrow_mut().set_config(&text, version, time);
-                }
-                if !matches!(mode, Mode::Idle | Mode::ReadOnly) {
-                    self.results.on_caught_up();
-                }
-                self.set_mode(mode);
-                if mode == Mode::Idle {
-                    self.publish_digest_difference();
-                }
-            }
-            ToFrontend::Suspend => self.suspend(),
-            ToFrontend::Replace(tree) => {
-                memory::discard(self.tree.replace(Arc::unwrap_or_clone(tree)));
-                self.on_tree_replaced();
-            }
-            ToFrontend::Replaced => self.on_tree_replaced(),
-            ToFrontend::QueryStatus(query, word) => self.send_core_status(query, word),
-            ToFrontend::Status(query, status) => self.on_status_part(query, *status, now),
-            ToFrontend::Controlled(call, reply) => self.on_controlled(&call, &reply, now),
-            ToFrontend::Executing(call) => self.on_executing_control(&call.0, &call.1),
-            ToFrontend::Describe(reply_to) => self.query_status_for_control(reply_to, now),
-            ToFrontend::End => self.ended.notify(),
-        }
-    }
-
-    fn on_tree_replaced(&mut self) {
-        self.digests.clear();
-        self.publish_digest_difference();
-        self.results.on_tree_replaced();
-        self.tree_replacements += 1;
-    }
-
-    /// Returns the queue index of the request that waits for the replica with this ticket.
-    fn waiting_at(&mut self, id: ConnId, reply_to: u32) -> Option<usize> {
-        self.conn(id)?.queue.iter().position(|entry| match entry.wait {
-            Wait::Commit { request_id } | Wait::Sync { request_id, .. } => request_id == reply_to,
-            _ => false,
-        })
-    }
-
-    /// Handles a request that got no zxid: it is answered with `code`, in request order. A handshake has no error
-    /// reply, so its connection is closed.
-    fn refused(&mut self, id: ConnId, request_id: u32, code: Code, now: Now) {
-        self.audit(id, request_id, None);
-        let Some(at) = self.waiting_at(id, request_id) else { return };
-        let Some(conn) = self.conn(id) else { return };
-        let op = conn.queue[at].op;
-        if op == Some(OpCode::CreateSession) {
-            tracing::warn!(peer = %conn.link.peer_addr(), "cannot create a session: the log's disk is full");
-            return self.close(id);
-        }
-        conn.queue.set_wait(at, Wait::Refused(code));
-        if code == Code::SystemError && op != Some(OpCode::CloseSession) {
-            self.metrics.count(Counter::WritesRefusedNoSpace, 1);
-        }
-        self.run_queue(id, now);
-    }
-
-    /// Handles a request that is not executed, because its session is closing or has moved.
-    fn dropped(&mut self, id: ConnId, request_id: u32, now: Now) {
-        self.audit(id, request_id, None);
-        if let Some(at) = self.waiting_at(id, request_id) {
-            self.leave_unanswered(id, at, now);
-        }
-    }
-
-    /// Turns a completed sync into a read, which is answered in request order.
-    pub(super) fn synced(&mut self, id: ConnId, request_id: u32, now: Now) {
-        let Some(at) = self.waiting_at(id, request_id) else { return };
-        let Some(conn) = self.conn(id) else { return };
-        let identities = Arc::clone(&conn.identities);
-        if let Wait::Sync { body, .. } = &conn.queue[at].wait {
-            let body = body.clone();
-            conn.queue.set_wait(at, Wait::Turn { body, identities, is_long: false });
-        }
-        self.run_queue(id, now);
     }
 }

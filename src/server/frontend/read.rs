@@ -6,180 +6,177 @@
 pub mod chunked_reply;
 pub mod listing;
 pub mod multi_read;
-pub(crate) mod pending;
 
 use std::borrow::Cow;
-use std::rc::Rc;
 
 use codec::request::decoded;
+use ids::SessionId;
+use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
-use proto::jute::Record;
+use proto::jute::Record as _;
 use proto::opcode::OpCode;
 use proto::record::{
-    ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest, GetAllChildrenNumberRequest, GetAllChildrenNumberResponse,
-    GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, GetEphemeralsResponse, SyncRequest, WhoAmIResponse,
+    AddWatchRequest, CheckWatchesRequest, ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest,
+    GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, GetChildrenRequest, GetDataRequest,
+    GetEphemeralsRequest, GetEphemeralsResponse, RemoveWatchesRequest, SyncRequest, WhoAmIResponse,
 };
-use runtime::clock::Now;
 use runtime::work;
 use tree::Data;
 use tree::acl::Identity;
 use tree::code::Code;
+use tree::scheme::Schemes;
 use tree::tree::Tree;
-use tree::watch::Watch;
+use tree::watch::{Watch, WatcherId, WatcherType, Watches};
 
-use super::Frontend;
-use super::connection::RequestContext;
-use crate::mailbox::messages::ConnId;
+use super::watching::watched;
 use chunked_reply::Sink;
 
 /// The number of children whose names are one unit of work.
 const NAMES_PER_UNIT: usize = 16;
 
-impl Frontend {
-    /// Answers one read. A long one is put at the head of the queue instead.
-    pub(super) fn answer_read(&mut self, request: RequestContext, body: &[u8], identities: &[Identity], now: Now) {
-        let Some(op) = request.op else { return };
-        self.log_if_slow_read(request, body, now);
-        match op {
-            OpCode::SetWatches | OpCode::SetWatches2 => self.set_watches(request, op, body),
-            OpCode::MultiRead => self.multi_read(request, body, identities, now),
-            OpCode::GetChildren | OpCode::GetChildren2 if self.begin_listing(request, op, body, identities) => {}
-            _ => self.answer(request, now, |frontend, frame| frontend.read(request.conn, op, body, identities, frame)),
-        }
-    }
+/// ClickHouse reads this znode, below its chroot, at the start of each session. It never resumes a session.
+const CLICKHOUSE_FIRST_READ: &str = "/keeper/feature_flags";
 
-    fn read(
-        &mut self,
-        id: ConnId,
-        op: OpCode,
-        body: &[u8],
-        identities: &[Identity],
-        frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Code> {
-        let tree = Rc::clone(&self.tree);
-        let tree = &*tree.borrow();
+/// A tree as seen by a client with certain identities.
+#[derive(Clone, Copy)]
+pub(super) struct TreeView<'t> {
+    pub tree: &'t Tree,
+    pub schemes: &'t Schemes,
+    pub identities: &'t [Identity],
+}
+
+/// Why a read has no record yet.
+pub(super) enum Unanswered {
+    Refused(Code),
+    /// The children of this node must be listed in slices.
+    ManyChildren(Box<str>),
+    /// A multiRead needs several slices. The metrics already include this many of its reads.
+    ManyReads(usize),
+}
+
+impl From<Code> for Unanswered {
+    fn from(code: Code) -> Unanswered {
+        Unanswered::Refused(code)
+    }
+}
+
+/// The handler of one read.
+pub(super) struct Reading<'a> {
+    pub view: TreeView<'a>,
+    pub watches: &'a mut Watches,
+    pub watcher: WatcherId,
+    pub session: SessionId,
+    /// Set if the read shows that the client cannot move to another member.
+    pub is_pinned: &'a mut bool,
+    pub traffic: &'a mut Namespaces,
+}
+
+impl Reading<'_> {
+    /// Writes the record of the reply.
+    #[inline]
+    pub fn answer(&mut self, op: OpCode, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+        let TreeView { tree, schemes, identities } = self.view;
         match op {
-            OpCode::Ping => Ok(()),
-            OpCode::Sync => {
-                decoded::<SyncRequest<'_>>(body).map(|request| frame.writer().string(request.path.as_deref()))
+            OpCode::Ping => {}
+            OpCode::Sync => frame.writer().string(decoded::<SyncRequest<'_>>(body)?.path.as_deref()),
+            OpCode::Exists => self.exists(&decoded(body)?, frame)?,
+            OpCode::GetData => self.get_data(&decoded(body)?, frame)?,
+            OpCode::GetChildren | OpCode::GetChildren2 => self.get_children(op, &decoded(body)?, frame)?,
+            OpCode::MultiRead => self.view.answer_short(body, frame, self.traffic)?,
+            OpCode::GetAcl => {
+                let (acl, stat) = tree.read_acl(&decoded::<GetAclRequest<'_>>(body)?.path, identities, schemes)?;
+                codec::reply::encode_acl(&acl, &mut frame.writer());
+                codec::reply::stat(&stat).encode(&mut frame.writer());
             }
-            OpCode::Exists => self.exists(id, tree, body, identities, frame),
-            OpCode::GetData => self.get_data(id, tree, body, identities, frame),
-            OpCode::GetChildren | OpCode::GetChildren2 => self.get_children(id, tree, op, body, identities, frame),
-            OpCode::GetAcl => self.get_acl(tree, body, identities, frame),
             OpCode::GetAllChildrenNumber => {
                 let request: GetAllChildrenNumberRequest<'_> = decoded(body)?;
-                let node = tree.readable(&request.path, identities, &self.settings.schemes)?;
+                let node = tree.readable(&request.path, identities, schemes)?;
                 // The node was just found by this path, so a count exists.
                 let count = tree.all_children_number(&request.path).unwrap_or_else(|| node.descendant_count());
                 let total_number = i32::try_from(count).unwrap_or(i32::MAX);
                 GetAllChildrenNumberResponse { total_number }.encode(&mut frame.writer());
-                Ok(())
             }
-            OpCode::GetEphemerals => self.get_ephemerals(id, tree, body, frame),
+            OpCode::GetEphemerals => {
+                let request: GetEphemeralsRequest<'_> = decoded(body)?;
+                let ephemerals = tree.ephemerals_with_prefix(self.session, request.prefix_path.as_deref());
+                let ephemerals: Vec<_> = ephemerals.map(Cow::Owned).collect();
+                work::charge(ephemerals.len() as u64);
+                GetEphemeralsResponse { ephemerals }.encode(&mut frame.writer());
+            }
             OpCode::AddWatch => {
-                self.add_watch(id, body)?;
+                let AddWatchRequest { path, mode } = decoded(body)?;
+                self.watch(true, watched(&path), Watch::from_add_mode(mode).ok_or(Code::MarshallingError)?);
                 ErrorResponse { err: 0 }.encode(&mut frame.writer());
-                Ok(())
             }
-            OpCode::CheckWatches => self.check_watches(id, body),
-            OpCode::RemoveWatches => self.remove_watches(id, body),
+            OpCode::CheckWatches => {
+                let CheckWatchesRequest { path, watcher_type } = decoded(body)?;
+                let kind = WatcherType::from_wire(watcher_type).ok_or(Code::MarshallingError)?;
+                self.watches.contains(self.watcher, watched(&path), kind).then_some(()).ok_or(Code::NoWatcher)?;
+            }
+            OpCode::RemoveWatches => {
+                let RemoveWatchesRequest { path, watcher_type } = decoded(body)?;
+                let kind = WatcherType::from_wire(watcher_type).ok_or(Code::MarshallingError)?;
+                self.watches.remove(self.watcher, watched(&path), kind).then_some(()).ok_or(Code::NoWatcher)?;
+            }
             OpCode::WhoAmI => {
-                let client_info = identities.iter().map(|identity| self.client_info(identity)).collect();
+                let names = identities.iter().map(|it| ((*it.scheme).into(), schemes.user_name(it).into()));
+                let client_info = names.map(|(auth_scheme, user)| ClientInfo { auth_scheme, user }).collect();
                 WhoAmIResponse { client_info }.encode(&mut frame.writer());
-                Ok(())
             }
             other => unreachable!("{other:?} is not a read"),
         }
-    }
-
-    fn client_info<'i>(&self, identity: &'i Identity) -> ClientInfo<'i> {
-        ClientInfo {
-            auth_scheme: Cow::Borrowed(&identity.scheme),
-            user: Cow::Borrowed(self.settings.schemes.user_name(identity)),
-        }
-    }
-
-    fn exists(
-        &mut self,
-        id: ConnId,
-        tree: &Tree,
-        body: &[u8],
-        identities: &[Identity],
-        frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Code> {
-        let request: ExistsRequest<'_> = decoded(body)?;
-        let stat = tree.exists(&request.path, identities, &self.settings.schemes);
-        if request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)) {
-            self.watch(id, &request.path, Watch::Data);
-        }
-        codec::reply::stat(&stat?).encode(&mut frame.writer());
-        self.metrics.namespaces.read(&request.path, 0);
         Ok(())
     }
 
-    fn get_data(
-        &mut self,
-        id: ConnId,
-        tree: &Tree,
-        body: &[u8],
-        identities: &[Identity],
-        frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Code> {
-        let request: GetDataRequest<'_> = decoded(body)?;
-        self.note_clickhouse(id, &request.path);
-        let node = tree.readable(&request.path, identities, &self.settings.schemes)?;
-        self.metrics.namespaces.read(&request.path, put_data(node.data(), frame));
+    fn exists(&mut self, request: &ExistsRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+        let stat = self.view.tree.exists(&request.path, self.view.identities, self.view.schemes);
+        self.watch(request.watch && matches!(stat, Ok(_) | Err(Code::NoNode)), &request.path, Watch::Data);
+        codec::reply::stat(&stat?).encode(&mut frame.writer());
+        self.traffic.read(&request.path, 0);
+        Ok(())
+    }
+
+    fn get_data(&mut self, request: &GetDataRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+        *self.is_pinned |= request.path.ends_with(CLICKHOUSE_FIRST_READ);
+        let node = self.view.tree.readable(&request.path, self.view.identities, self.view.schemes)?;
+        self.traffic.read(&request.path, put_data(node.data(), frame));
         codec::reply::stat(&node.stat()).encode(&mut frame.writer());
-        if request.watch {
-            self.watch(id, &request.path, Watch::Data);
-        }
+        self.watch(request.watch, &request.path, Watch::Data);
         Ok(())
     }
 
     fn get_children(
         &mut self,
-        id: ConnId,
-        tree: &Tree,
         op: OpCode,
-        body: &[u8],
-        identities: &[Identity],
+        request: &GetChildrenRequest<'_>,
         frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Code> {
-        let request: GetChildrenRequest<'_> = decoded(body)?;
-        let node = tree.readable(&request.path, identities, &self.settings.schemes)?;
-        self.metrics.namespaces.read(&request.path, put_names(node.children(), frame));
+    ) -> Result<(), Unanswered> {
+        let node = self.view.tree.readable(&request.path, self.view.identities, self.view.schemes)?;
+        self.watch(request.watch, &request.path, Watch::Child);
+        if listing::is_long(&node) {
+            return Err(Unanswered::ManyChildren((*request.path).into()));
+        }
+        self.traffic.read(&request.path, put_names(node.children(), frame));
         if op == OpCode::GetChildren2 {
             codec::reply::stat(&node.stat()).encode(&mut frame.writer());
         }
-        if request.watch {
-            self.watch(id, &request.path, Watch::Child);
+        Ok(())
+    }
+
+    fn watch(&mut self, is_wanted: bool, path: &str, watch: Watch) {
+        if is_wanted {
+            self.watches.add(self.watcher, path, watch);
         }
-        Ok(())
     }
+}
 
-    fn get_acl(
-        &self,
-        tree: &Tree,
-        body: &[u8],
-        identities: &[Identity],
-        frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Code> {
-        let request: GetAclRequest<'_> = decoded(body)?;
-        let (acl, stat) = tree.read_acl(&request.path, identities, &self.settings.schemes)?;
-        codec::reply::encode_acl(&acl, &mut frame.writer());
-        codec::reply::stat(&stat).encode(&mut frame.writer());
-        Ok(())
-    }
-
-    fn get_ephemerals(&mut self, id: ConnId, tree: &Tree, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
-        let request: GetEphemeralsRequest<'_> = decoded(body)?;
-        let session = self.conn(id).map(|conn| conn.session).unwrap_or_default();
-        let ephemerals = tree.ephemerals_with_prefix(session, request.prefix_path.as_deref());
-        let ephemerals: Vec<_> = ephemerals.map(Cow::Owned).collect();
-        work::charge(ephemerals.len() as u64);
-        GetEphemeralsResponse { ephemerals }.encode(&mut frame.writer());
-        Ok(())
+/// Returns whether the reply to a read would take several turns with this tree.
+pub(super) fn is_long(tree: &Tree, op: OpCode, body: &[u8]) -> bool {
+    match op {
+        OpCode::GetChildren | OpCode::GetChildren2 => decoded::<GetChildrenRequest<'_>>(body)
+            .is_ok_and(|request| tree.get(&request.path).is_some_and(|node| listing::is_long(&node))),
+        OpCode::MultiRead => multi_read::is_long(tree, body),
+        _ => false,
     }
 }
 

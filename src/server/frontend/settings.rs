@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use config::{Audit, Auth, Config, Whitelist};
 use ids::Millis;
 use security::auth::schemes;
-use status::roles::Mode;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
 
@@ -19,10 +18,6 @@ pub struct FrontendSettings {
     pub session_timeout_max_ms: i32,
     /// The granularity of session expiry, ms.
     pub tick_time_ms: i64,
-    /// Connections per client address; 0 for no limit.
-    pub max_client_cnxns: u32,
-    /// Total connections; 0 for no limit.
-    pub max_cnxns: u32,
     /// Above this many outstanding requests, connections that already have one outstanding are not read.
     pub global_outstanding_limit: usize,
     /// Writes pause when the requests on their way to the disk exceed this many bytes. The log accepts up to half a
@@ -50,8 +45,6 @@ pub struct FrontendSettings {
     pub layout: String,
     /// For `conf`.
     pub config: Config,
-    /// The server's mode until the replica reports another.
-    pub first_mode: Mode,
     /// The snapshot directory.
     pub snapshot_dir: PathBuf,
     /// The log directory.
@@ -74,8 +67,6 @@ impl FrontendSettings {
             session_timeout_min_ms: timeout(ensemble.session_timeout_min_ms),
             session_timeout_max_ms: timeout(ensemble.session_timeout_max_ms),
             tick_time_ms: i64::from(ensemble.tick_time_ms),
-            max_client_cnxns: local.max_client_cnxns,
-            max_cnxns: local.max_cnxns,
             global_outstanding_limit: local.global_outstanding_limit as usize,
             log_behind_bytes: local.storage.segment_size_kib as usize * 1024 / 8,
             connection_memory_bytes: (local.connection_memory_mib as usize) << 20,
@@ -88,7 +79,6 @@ impl FrontendSettings {
             schemes: schemes(&config),
             started,
             layout: layout.replace('\n', "; "),
-            first_mode: if config.membership.is_some() { Mode::Idle } else { Mode::Standalone },
             snapshot_dir: snapshot_dir.to_owned(),
             log_dir: log_dir.to_owned(),
             config,
@@ -116,5 +106,10 @@ impl FrontendSettings {
             // Determined later, when it is needed.
             spares_java: false,
         }
+    }
+
+    /// Returns whether a request of this length counts towards `largeRequestMaxBytes`.
+    pub(crate) fn is_large(&self, len: usize) -> bool {
+        self.config.local.large_requests.threshold_bytes.is_some_and(|threshold| len > threshold as usize)
     }
 }

@@ -5,13 +5,17 @@ mod resume;
 
 use std::cell::{Cell, RefMut};
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use config::Define;
-use ids::{Millis, Xid};
+use ids::{Millis, Xid, Zxid};
 use net::buffer::{Pool, ReplyBuffer};
+use net::conn::Flushed;
+use process::shared::Shared;
 use proto::jute::{Reader, Record, Writer};
 use proto::record::{
     Acl, AddWatchRequest, ConnectRequest, CreateRequest, ExistsRequest, GetDataRequest, GetDataResponse, ReplyHeader,
@@ -24,8 +28,10 @@ use tree::tree::TreeOptions;
 use tree::txn::{CreateTxn, Txn, TxnOp};
 
 use super::connection::client_link::ClientLink;
+use super::output::{FLUSH_TURN_MAX, UNFLUSHED_MAX_BYTES};
+use super::settings::FrontendSettings;
 use super::*;
-use crate::mailbox::messages::{Committed, ToFrontend};
+use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend};
 use crate::mailbox::{Inlet, near};
 
 /// A fake client connection that accepts and records everything sent to it.
@@ -111,37 +117,37 @@ impl Client {
 }
 
 /// A frontend and its messages to the replica.
-struct Core {
+struct Harness {
     frontend: Frontend,
     to_replica: Inlet<ToReplica>,
     pool: Rc<Pool>,
     committed: u64,
 }
 
-impl Core {
-    fn new() -> Core {
-        Core::with(&[])
+impl Harness {
+    fn new() -> Harness {
+        Harness::with(&[])
     }
 
-    fn with(defines: &[&str]) -> Core {
+    fn with(defines: &[&str]) -> Harness {
         let defines: Vec<Define> = ["dataDir=/nowhere"].iter().chain(defines).map(|text| Define::parse(text)).collect();
         let config = config::load(None, &defines).expect("a configuration").config;
         let dir = Path::new("/nowhere");
         let settings = Rc::new(FrontendSettings::new(config, String::new(), dir, dir, Millis::new(0)));
         let tree = Rc::new(RefCell::new(Tree::new(7, TreeOptions::default())));
         let (outlet, to_replica) = near(Rc::default());
-        let frontend = Frontend::new((0, 1), settings, tree, outlet, Arc::new(Shared::new(1, 0)));
-        Core { frontend, to_replica, pool: Pool::new(), committed: 0 }
+        let frontend = Frontend::new(Context::new((0, 1), settings, tree, outlet, Arc::new(Shared::new(1, 0))));
+        Harness { frontend, to_replica, pool: Pool::new(), committed: 0 }
     }
 
     /// Connects a client and establishes its session.
     fn connect(&mut self) -> Client {
         let outbox = RefCell::new(ReplyBuffer::new(&self.pool));
-        let ear = Rc::new(FakeLink { outbox, received: RefCell::default(), is_closed: Cell::new(false) });
-        self.frontend.shared.assign();
-        let (id, _) = self.frontend.connect(ear.clone(), Now::read()).expect("there is room");
-        let mut client = Client { id, link: ear, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
-        let tls_mode = ConnectRequest {
+        let link = Rc::new(FakeLink { outbox, received: RefCell::default(), is_closed: Cell::new(false) });
+        self.frontend.context.shared.assign();
+        let (id, _) = self.frontend.connect(link.clone(), Now::read()).expect("there is room");
+        let mut client = Client { id, link: link, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
+        let handshake = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
             timeout_ms: 10_000,
@@ -149,7 +155,7 @@ impl Core {
             password: None,
             read_only: None,
         };
-        self.receive(&mut client, |writer| tls_mode.encode(writer));
+        self.receive(&mut client, |writer| handshake.encode(writer));
         let Some(ToReplica::Open { reply_to, timeout_ms, .. }) = self.to_replica.pop() else {
             panic!("expected a request to open a session");
         };
@@ -224,27 +230,27 @@ fn watch(path: &str) -> Request<'_> {
 
 #[test]
 fn answers_keep_the_order_of_requests_when_a_refusal_overtakes_a_commit() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect();
-    let first = frontend.send_create(&mut client, 1, "/a");
-    let second = frontend.send_create(&mut client, 2, "/a/b/c");
-    frontend.send(&mut client, 3, &get_data("/a"));
-    frontend.deliver(ToFrontend::Refused { conn: client.id, request_id: second.request_id, code: Code::SystemError });
+    let mut harness = Harness::new();
+    let mut client = harness.connect();
+    let first = harness.send_create(&mut client, 1, "/a");
+    let second = harness.send_create(&mut client, 2, "/a/b/c");
+    harness.send(&mut client, 3, &get_data("/a"));
+    harness.deliver(ToFrontend::Refused { conn: client.id, request_id: second.request_id, code: Code::SystemError });
     assert!(client.replies().is_empty(), "the first has no answer yet");
-    frontend.commit_create(&client, first, "/a");
+    harness.commit_create(&client, first, "/a");
     assert_eq!(client.reply_xids(), [1, 2, 3]);
 }
 
 #[test]
 fn a_read_after_a_write_waits_for_it_and_sees_it() {
-    let mut frontend = Core::new();
-    let (mut writer, mut reader) = (frontend.connect(), frontend.connect());
-    let reply_to = frontend.send_create(&mut writer, 1, "/a");
-    frontend.send(&mut writer, 2, &get_data("/a"));
+    let mut harness = Harness::new();
+    let (mut writer, mut reader) = (harness.connect(), harness.connect());
+    let reply_to = harness.send_create(&mut writer, 1, "/a");
+    harness.send(&mut writer, 2, &get_data("/a"));
     assert!(writer.replies().is_empty(), "the write is not committed");
-    frontend.send(&mut reader, 1, &get_data("/a"));
+    harness.send(&mut reader, 1, &get_data("/a"));
     assert_eq!(reader.replies()[0].0.err, Code::NoNode.to_i32(), "a client without pending writes does not wait");
-    frontend.commit_create(&writer, reply_to, "/a");
+    harness.commit_create(&writer, reply_to, "/a");
     let replies = writer.replies();
     let (header, record) = replies.last().expect("two answers");
     let found: GetDataResponse<'_> = proto::jute::decode(record).expect("a znode");
@@ -253,88 +259,88 @@ fn a_read_after_a_write_waits_for_it_and_sees_it() {
 
 #[test]
 fn a_notification_is_sent_before_the_reply_that_reflects_its_change() {
-    let mut frontend = Core::new();
-    let (mut writer, mut watcher) = (frontend.connect(), frontend.connect());
-    frontend.send(&mut writer, 1, &watch("/a"));
-    frontend.send(&mut watcher, 1, &watch("/a"));
+    let mut harness = Harness::new();
+    let (mut writer, mut watcher) = (harness.connect(), harness.connect());
+    harness.send(&mut writer, 1, &watch("/a"));
+    harness.send(&mut watcher, 1, &watch("/a"));
     assert_eq!((writer.reply_xids(), watcher.reply_xids()), (vec![1], vec![1]));
-    let reply_to = frontend.send_create(&mut writer, 2, "/a");
-    frontend.commit_create(&writer, reply_to, "/a");
-    frontend.send(&mut watcher, 2, &get_data("/a"));
+    let reply_to = harness.send_create(&mut writer, 2, "/a");
+    harness.commit_create(&writer, reply_to, "/a");
+    harness.send(&mut watcher, 2, &get_data("/a"));
     assert_eq!(writer.reply_xids(), [xid::NOTIFICATION, 2]);
     assert_eq!(watcher.reply_xids(), [xid::NOTIFICATION, 2]);
 }
 
 #[test]
 fn a_closed_connection_detaches_its_session_and_gets_no_notifications() {
-    let mut frontend = Core::new();
-    let (mut writer, mut watcher) = (frontend.connect(), frontend.connect());
-    frontend.send(&mut watcher, 1, &watch("/a"));
+    let mut harness = Harness::new();
+    let (mut writer, mut watcher) = (harness.connect(), harness.connect());
+    harness.send(&mut watcher, 1, &watch("/a"));
     watcher.replies();
-    let reply_to = frontend.send_create(&mut writer, 1, "/a");
-    frontend.frontend.disconnect(watcher.id);
-    let Some(ToReplica::Release { origin, session }) = frontend.to_replica.pop() else {
+    let reply_to = harness.send_create(&mut writer, 1, "/a");
+    harness.frontend.disconnect(watcher.id);
+    let Some(ToReplica::Release { origin, session }) = harness.to_replica.pop() else {
         panic!("expected a Detach message");
     };
     assert_eq!((origin.conn, session), (watcher.id, watcher.session));
-    frontend.commit_create(&writer, reply_to, "/a");
+    harness.commit_create(&writer, reply_to, "/a");
     assert!(watcher.link.is_closed());
     assert_eq!((writer.reply_xids(), watcher.replies().len()), (vec![1], 0));
 }
 
 #[test]
 fn a_session_is_kept_alive_while_its_connection_is_paused() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect();
-    frontend.frontend.shared.set_log_is_behind(true);
+    let mut harness = Harness::new();
+    let mut client = harness.connect();
+    harness.frontend.context.shared.set_log_is_behind(true);
     let (path, acl) = (Some("/a".into()), Some(vec![Acl::open()]));
-    frontend.send(&mut client, 1, &Request::Create(CreateRequest { path, data: None, acl, flags: 0 }));
-    assert!(frontend.to_replica.pop().is_none(), "the write is not read");
+    harness.send(&mut client, 1, &Request::Create(CreateRequest { path, data: None, acl, flags: 0 }));
+    assert!(harness.to_replica.pop().is_none(), "the write is not read");
     let now = Now::read();
-    frontend.frontend.check_connections(Now { monotonic: now.monotonic.plus(60_000), ..now });
-    let told = frontend.to_replica.pop();
+    harness.frontend.check_connections(Now { monotonic: now.monotonic.plus(60_000), ..now });
+    let told = harness.to_replica.pop();
     assert!(matches!(told, Some(ToReplica::Touch(session)) if session == client.session), "{told:?}");
 }
 
 #[test]
 fn the_auditor_forgets_finished_writes() {
-    let mut frontend = Core::with(&["zookeeper.audit.enable=true"]);
-    let mut client = frontend.connect();
-    let reply_to = [1, 2, 3].map(|xid| frontend.send_create(&mut client, xid, &format!("/{xid}")));
-    assert_eq!(frontend.frontend.audit.pending_count(), 3);
-    frontend.commit_create(&client, reply_to[0], "/1");
+    let mut harness = Harness::with(&["zookeeper.audit.enable=true"]);
+    let mut client = harness.connect();
+    let reply_to = [1, 2, 3].map(|xid| harness.send_create(&mut client, xid, &format!("/{xid}")));
+    assert_eq!(harness.frontend.output.audit.pending_count(), 3);
+    harness.commit_create(&client, reply_to[0], "/1");
     let conn = client.id;
-    frontend.deliver(ToFrontend::Refused { conn, request_id: reply_to[1].request_id, code: Code::SystemError });
-    frontend.deliver(ToFrontend::Dropped { conn, request_id: reply_to[2].request_id });
-    assert_eq!(frontend.frontend.audit.pending_count(), 0);
+    harness.deliver(ToFrontend::Refused { conn, request_id: reply_to[1].request_id, code: Code::SystemError });
+    harness.deliver(ToFrontend::Dropped { conn, request_id: reply_to[2].request_id });
+    assert_eq!(harness.frontend.output.audit.pending_count(), 0);
 }
 
 /// A leader can fail after it has proposed a write, but before it has answered the sync that preceded it.
 #[test]
 fn a_read_between_an_unanswered_sync_and_a_write_does_not_see_the_write() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect();
-    frontend.send(&mut client, 1, &Request::Sync(SyncRequest { path: Some("/".into()) }));
-    frontend.send(&mut client, 2, &Request::Exists(ExistsRequest { path: "/a".into(), watch: false }));
-    while frontend.to_replica.pop().is_some() {}
-    let reply_to = frontend.send_create(&mut client, 3, "/a");
-    frontend.commit_create(&client, reply_to, "/a");
+    let mut harness = Harness::new();
+    let mut client = harness.connect();
+    harness.send(&mut client, 1, &Request::Sync(SyncRequest { path: Some("/".into()) }));
+    harness.send(&mut client, 2, &Request::Exists(ExistsRequest { path: "/a".into(), watch: false }));
+    while harness.to_replica.pop().is_some() {}
+    let reply_to = harness.send_create(&mut client, 3, "/a");
+    harness.commit_create(&client, reply_to, "/a");
     let replies: Vec<(i32, i32)> = client.replies().iter().map(|(header, _)| (header.xid, header.err)).collect();
     assert_eq!(replies, [(1, 0), (2, Code::NoNode.to_i32()), (3, 0)]);
 }
 
 #[test]
 fn a_commit_sends_the_oldest_pending_notifications_but_not_all_of_them() {
-    let mut frontend = Core::with(&["maxClientCnxns=0"]);
-    let mut writer = frontend.connect();
-    let mut watchers: Vec<Client> = (0..4 * FLUSH_TURN_MAX).map(|_| frontend.connect()).collect();
+    let mut harness = Harness::with(&["maxClientCnxns=0"]);
+    let mut writer = harness.connect();
+    let mut watchers: Vec<Client> = (0..4 * FLUSH_TURN_MAX).map(|_| harness.connect()).collect();
     for watcher in &mut watchers {
-        frontend.send(watcher, 1, &watch("/a"));
+        harness.send(watcher, 1, &watch("/a"));
         watcher.replies();
     }
-    while frontend.to_replica.pop().is_some() {}
-    let reply_to = [(1, "/a"), (2, "/b")].map(|(xid, path)| (frontend.send_create(&mut writer, xid, path), path));
-    reply_to.into_iter().for_each(|(reply_to, path)| frontend.commit_create(&writer, reply_to, path));
+    while harness.to_replica.pop().is_some() {}
+    let reply_to = [(1, "/a"), (2, "/b")].map(|(xid, path)| (harness.send_create(&mut writer, xid, path), path));
+    reply_to.into_iter().for_each(|(reply_to, path)| harness.commit_create(&writer, reply_to, path));
     assert_eq!(writer.reply_xids(), [1, 2], "replies do not wait for the notifications");
     let notified: Vec<bool> = watchers.iter().map(|watcher| !watcher.replies().is_empty()).collect();
     assert!(notified[0] && notified[notified.len() - 1] && notified.contains(&false), "{notified:?}");
@@ -347,21 +353,21 @@ fn notifications_that_wait_for_a_flush_are_bounded() {
     const COMMITS: usize = 8;
     const NAME_LEN: usize = 4000;
     const PERSISTENT_RECURSIVE: i32 = 1;
-    let mut frontend = Core::with(&["maxClientCnxns=0"]);
-    let mut watchers: Vec<Client> = (0..WATCHERS).map(|_| frontend.connect()).collect();
+    let mut harness = Harness::with(&["maxClientCnxns=0"]);
+    let mut watchers: Vec<Client> = (0..WATCHERS).map(|_| harness.connect()).collect();
     let request = Request::AddWatch(AddWatchRequest { path: Some("/".into()), mode: PERSISTENT_RECURSIVE });
-    watchers.iter_mut().for_each(|watcher| frontend.send(watcher, 1, &request));
+    watchers.iter_mut().for_each(|watcher| harness.send(watcher, 1, &request));
     let one_commit_bytes = WATCHERS * (NAME_LEN + 64);
     for number in 0..COMMITS {
-        frontend.commit(watchers[0].session, None, create_txn(&format!("/{number:0NAME_LEN$}")));
+        harness.commit(watchers[0].session, None, create_txn(&format!("/{number:0NAME_LEN$}")));
         let pending: usize = watchers.iter().map(|watcher| watcher.link.pending_bytes()).sum();
         assert!(pending <= UNFLUSHED_MAX_BYTES + one_commit_bytes, "{pending} bytes after commit {number}");
     }
     let waiting = watchers.iter().position(|watcher| watcher.link.pending_bytes() > 0).expect("most are not flushed");
-    frontend.frontend.disconnect(watchers.swap_remove(waiting).id);
-    while frontend.frontend.has_unsent() {
-        frontend.frontend.end_turn();
+    harness.frontend.disconnect(watchers.swap_remove(waiting).id);
+    while harness.frontend.has_unsent() {
+        harness.frontend.end_turn();
     }
-    assert_eq!(frontend.frontend.unflushed_bytes, 0);
+    harness.frontend.output.check(&harness.frontend.conns);
     assert!(watchers.iter().all(|watcher| watcher.replies().len() == 1 + COMMITS), "the reply and all notifications");
 }

@@ -4,6 +4,7 @@
 //! its client has disconnected meanwhile. Memory is bounded by the number of writes outstanding at the replica.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,8 +19,9 @@ use tree::apply::OpResult;
 use tree::request::{CreateKind, Request};
 use tree::txn::{Txn, TxnOp};
 
-use crate::frontend::Frontend;
-use crate::mailbox::messages::{ConnId, ReplyTo};
+use crate::frontend::context::Context;
+use crate::frontend::settings::FrontendSettings;
+use crate::mailbox::messages::{ConnId, Write};
 
 /// A write whose outcome is not known yet.
 #[derive(Debug)]
@@ -53,6 +55,59 @@ impl Auditor {
     /// Drops all pending writes. The server has lost its leader, so their outcome will never be reported.
     pub(crate) fn forget_all(&mut self) {
         self.pending.clear();
+    }
+
+    /// Remembers a write that is forwarded to the replica.
+    pub(crate) fn remember(&mut self, write: &Write, ip: IpAddr) {
+        let (identities, ip, body) = (Arc::clone(&write.identities), java_address(ip), write.body.clone());
+        let pending = PendingWrite { session: write.session, identities, ip, op: write.op, body };
+        self.pending.insert((write.reply_to.origin.conn, write.reply_to.request_id), pending);
+    }
+
+    /// Logs the outcome of a write by one of this frontend's clients.
+    #[inline]
+    pub(crate) fn on_result(
+        &mut self,
+        request: (ConnId, u32),
+        txn: Option<(&Txn, &OpResult<'_>)>,
+        settings: &FrontendSettings,
+    ) {
+        let FrontendSettings { audit: Some(settings), schemes, .. } = settings else { return };
+        let Some(write) = self.pending.remove(&request) else { return };
+        let users = user_names(&write.identities, settings, schemes);
+        let batch = &mut self.batch;
+        write.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
+            let event = AuditEvent {
+                session: Some(write.session),
+                user: &users,
+                ip: Some(&write.ip),
+                operation,
+                znode: znode.as_deref(),
+                znode_type,
+                acl: acl.as_deref(),
+                outcome,
+            };
+            batch.add(settings, &event);
+        });
+    }
+
+    /// Logs the deletion of a closing session's ephemeral nodes.
+    pub(crate) fn on_session_end(&mut self, session: SessionId, context: &Context) {
+        let Some(settings) = &context.settings.audit else { return };
+        let tree = context.tree.borrow();
+        for path in tree.ephemerals_of(session, "") {
+            let event = AuditEvent {
+                session: Some(session),
+                user: &OWN_USER,
+                ip: None,
+                operation: "ephemeralZNodeDeletionOnSessionCloseOrExpire",
+                znode: Some(&path),
+                znode_type: None,
+                acl: None,
+                outcome: AuditOutcome::Success,
+            };
+            self.batch.add(settings, &event);
+        }
     }
 }
 
@@ -99,8 +154,8 @@ pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tr
 }
 
 impl PendingWrite {
-    /// Calls `say` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
-    fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, say: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+    /// Calls `emit` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
+    fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
         let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body) else { return };
         let request = codec::request::to_tree(&decoded);
         let reconfig = || Some(("reconfig", None, None, None));
@@ -112,20 +167,20 @@ impl PendingWrite {
         let Some(fields) = fields else { return };
         let done = txn.filter(|(_, result)| is_success(result));
         match (done, &request) {
-            (None, _) => say(fields, AuditOutcome::Failure),
+            (None, _) => emit(fields, AuditOutcome::Failure),
             (Some((txn, _)), Some(Request::Multi(parts))) => {
                 let TxnOp::Multi(ops) = &txn.op else { return };
                 for (op, part) in ops.iter().zip(parts) {
                     let Some((operation, _, node_type, _)) = audit_fields(part) else { continue };
                     // ZooKeeper leaves these out.
                     if operation != "setAcl" {
-                        say((operation, op.path().map(str::to_owned), node_type, None), AuditOutcome::Success);
+                        emit((operation, op.path().map(str::to_owned), node_type, None), AuditOutcome::Success);
                     }
                 }
             }
             (Some((txn, _)), _) => {
                 let (operation, path, node_type, acl) = fields;
-                say((operation, txn.op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success);
+                emit((operation, txn.op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success);
             }
         }
     }
@@ -136,63 +191,5 @@ fn is_success(result: &OpResult<'_>) -> bool {
         OpResult::Error(_) => false,
         OpResult::Multi(parts) => !parts.iter().any(|part| matches!(part, OpResult::Error(_))),
         _ => true,
-    }
-}
-
-impl Frontend {
-    /// Remembers a write that is forwarded to the replica.
-    pub(crate) fn remember_for_audit(&mut self, reply_to: ReplyTo, op: OpCode, body: &Bytes) {
-        if self.settings.audit.is_none() {
-            return;
-        }
-        let Some(conn) = self.conn(reply_to.origin.conn) else { return };
-        let underway = PendingWrite {
-            session: conn.session,
-            identities: Arc::clone(&conn.identities),
-            ip: java_address(conn.link.peer_addr().ip()),
-            op,
-            body: body.clone(),
-        };
-        self.audit.pending.insert((reply_to.origin.conn, reply_to.request_id), underway);
-    }
-
-    /// Logs the outcome of a write by one of this frontend's clients.
-    pub(crate) fn audit(&mut self, id: ConnId, request_id: u32, txn: Option<(&Txn, &OpResult<'_>)>) {
-        let Some(settings) = &self.settings.audit else { return };
-        let Some(underway) = self.audit.pending.remove(&(id, request_id)) else { return };
-        let users = user_names(&underway.identities, settings, &self.settings.schemes);
-        let batch = &mut self.audit.batch;
-        underway.emit_events(txn, &mut |(operation, znode, znode_type, acl), outcome| {
-            let event = AuditEvent {
-                session: Some(underway.session),
-                user: &users,
-                ip: Some(&underway.ip),
-                operation,
-                znode: znode.as_deref(),
-                znode_type,
-                acl: acl.as_deref(),
-                outcome,
-            };
-            batch.add(settings, &event);
-        });
-    }
-
-    /// Logs the deletion of a closing session's ephemeral nodes. Each server logs this once, on core 0.
-    pub(crate) fn audit_end(&mut self, session: SessionId) {
-        let Some(settings) = self.settings.audit.as_ref().filter(|_| self.index == 0) else { return };
-        let tree = self.tree.borrow();
-        for path in tree.ephemerals_of(session, "") {
-            let event = AuditEvent {
-                session: Some(session),
-                user: &OWN_USER,
-                ip: None,
-                operation: "ephemeralZNodeDeletionOnSessionCloseOrExpire",
-                znode: Some(&path),
-                znode_type: None,
-                acl: None,
-                outcome: AuditOutcome::Success,
-            };
-            self.audit.batch.add(settings, &event);
-        }
     }
 }

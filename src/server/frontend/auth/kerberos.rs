@@ -1,8 +1,6 @@
 //! Verifies Kerberos tickets on a separate thread, because each verification reads files and may resolve names.
 //!
 //! A client's token is sent to the thread, and a task on the frontend sends the result to the client.
-//!
-//! Invariant: a connection is not read while its token is being verified.
 
 use std::path::PathBuf;
 
@@ -10,13 +8,15 @@ use config::kerberos::principal::PrincipalMapping;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use runtime::blocking::ThreadPool;
 use sasl::gssapi::{Exchange, GssStep};
-use security::login::{SaslState, SaslStep};
+use security::login::SaslStep;
 
-use crate::frontend::connection::RequestContext;
-use crate::frontend::{Frontend, ReaderAction};
+use crate::frontend::pipeline::RequestContext;
+use crate::mailbox::messages::ConnId;
 
 /// A client's token to verify.
 pub struct VerifyRequest {
+    /// The connection.
+    pub conn: ConnId,
     /// The request to reply to.
     pub request: RequestContext,
     /// The state of the client's exchange.
@@ -31,10 +31,11 @@ pub struct VerifyRequest {
 
 /// The result of verifying a token.
 pub struct VerifyResult {
-    request: RequestContext,
+    pub(crate) conn: ConnId,
+    pub(super) request: RequestContext,
     /// `None` if the exchange has ended.
-    exchange: Option<Exchange>,
-    step: SaslStep,
+    pub(super) exchange: Option<Exchange>,
+    pub(super) step: SaslStep,
 }
 
 /// One frontend's verification thread, which starts with the first ticket.
@@ -64,25 +65,8 @@ impl KerberosVerifier {
     }
 }
 
-impl Frontend {
-    /// Handles the result of a verification.
-    pub fn on_verified(&mut self, results: VerifyResult) {
-        let VerifyResult { request, exchange, step } = results;
-        let Some(conn) = self.conn(request.conn) else { return };
-        conn.login = exchange.map_or(SaslState::Finished, SaslState::Ticket);
-        let next = self.answer_login(request, step);
-        if let Some(conn) = self.conn(request.conn) {
-            conn.resume.notify();
-        }
-        debug_assert!(
-            next.is_none_or(|next| next == ReaderAction::Finish),
-            "the reader task can derive its next action from the connection's phase"
-        );
-    }
-}
-
 fn verify(task: VerifyRequest) -> VerifyResult {
-    let VerifyRequest { request, mut exchange, token, keytab, names } = task;
+    let VerifyRequest { conn, request, mut exchange, token, keytab, names } = task;
     let (step, goes_on) = match exchange.step(&keytab, &token) {
         Ok(GssStep::Said(token)) => (SaslStep::Said(Some(token)), true),
         Ok(GssStep::Known(principal)) => match names.identity(&principal) {
@@ -91,5 +75,5 @@ fn verify(task: VerifyRequest) -> VerifyResult {
         },
         Err(error) => (SaslStep::Failed(error.to_string()), false),
     };
-    VerifyResult { request, exchange: goes_on.then_some(exchange), step }
+    VerifyResult { conn, request, exchange: goes_on.then_some(exchange), step }
 }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use net::buffer::ReplyBuffer;
-use net::conn::Flushed;
+use net::conn::{Connection, Flushed};
 use runtime::notify::Notify;
 
 /// The sending side of a client connection.
@@ -46,4 +46,48 @@ pub trait ClientLink {
 
     /// Returns whether the connection was closed by this side.
     fn is_closed(&self) -> bool;
+}
+
+impl ClientLink for Connection {
+    fn peer_addr(&self) -> SocketAddr {
+        self.peer_addr()
+    }
+
+    fn is_sealed(&self) -> bool {
+        self.is_tls()
+    }
+
+    fn outbox(&self) -> RefMut<'_, ReplyBuffer> {
+        self.outbox()
+    }
+
+    fn pending_bytes(&self) -> usize {
+        self.pending_bytes()
+    }
+
+    fn try_flush(&self) -> io::Result<Flushed> {
+        self.try_flush()
+    }
+
+    fn flush_rest(self: Rc<Self>, resume: Rc<Notify>) {
+        runtime::spawn(async move {
+            if self.flush().await.is_err() {
+                self.close();
+            }
+            resume.notify();
+        })
+        .detach();
+    }
+
+    fn close(&self) {
+        self.close();
+    }
+
+    fn abandon(&self) {
+        self.abandon();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_closed()
+    }
 }

@@ -6,8 +6,6 @@
 //! Invariant: nothing is read from an untrusted sender, and a sender's own address never becomes an identity.
 
 use std::cell::Cell;
-use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use config::LocalSettings;
@@ -15,12 +13,8 @@ use metrics::Counter;
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
 use proto::proxy_protocol::{Header, HeaderError};
-use runtime::clock;
 
-use super::ProxySender;
 use super::incoming::PortTlsMode;
-use crate::frontend::Frontend;
-use crate::mailbox::messages::ConnId;
 
 /// The longest header, in bytes. HAProxy's limit is the same by default, and the longest subject takes half of it.
 const HEADER_LEN_MAX: usize = 16 * 1024;
@@ -31,7 +25,7 @@ const WAITING_MAX: u32 = 4096;
 
 /// Why a connection was closed before its client was known.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum HeaderRejection {
+pub enum HeaderRejection {
     #[error("the sender disconnected")]
     Gone,
     #[error("the sender is not trusted; if it is your load balancer, add it to ringkeeper.proxyProtocolSenders")]
@@ -46,9 +40,21 @@ pub(super) enum HeaderRejection {
     TimedOut,
 }
 
+impl HeaderRejection {
+    /// Returns the counter of such rejections, or `None` if they are not reported.
+    pub fn counter(&self) -> Option<Counter> {
+        match self {
+            HeaderRejection::Gone => None,
+            HeaderRejection::Untrusted => Some(Counter::ProxySenderUntrusted),
+            HeaderRejection::TooManyWaiting => Some(Counter::ConnectionRejected),
+            _ => Some(Counter::ProxyHeaderErrors),
+        }
+    }
+}
+
 /// Reads the headers of one frontend's connections.
 #[derive(Debug, Default)]
-pub(super) struct HeaderReader {
+pub struct HeaderReader {
     waiting: Cell<u32>,
 }
 
@@ -57,7 +63,7 @@ impl HeaderReader {
     ///
     /// # Cancel safety
     /// If cancelled, the connection still counts as waiting. Cancel only when the server stops.
-    pub(super) async fn read(
+    pub async fn read(
         &self,
         link: &Connection,
         inbox: &mut ReceiveBuffer,
@@ -79,7 +85,7 @@ impl HeaderReader {
 }
 
 /// Returns the port's TLS mode. It accepts what the other client ports accept from other hosts.
-pub(super) fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
+pub fn tls_mode(local: &LocalSettings) -> Option<PortTlsMode> {
     local.tls.as_ref().map(|_| if local.is_tls_only() { PortTlsMode::Required } else { PortTlsMode::Optional })
 }
 
@@ -97,42 +103,7 @@ async fn receive_header(link: &Connection, inbox: &mut ReceiveBuffer) -> Result<
     Err(HeaderRejection::TooLong)
 }
 
-impl Frontend {
-    /// Returns whether a new connection must start with a header. In doubt it must.
-    pub(super) fn expects_header(&self, link: &Connection) -> bool {
-        let port = self.settings.config.local.proxy_protocol.port;
-        port.is_some_and(|port| !link.local_addr().is_ok_and(|local| local.port() != port))
-    }
-
-    /// Gives a newly registered connection the identities that its header states.
-    pub(super) fn apply_header(&mut self, id: ConnId, sender: SocketAddr, header: &Header) {
-        let Some(conn) = self.conn(id) else { return };
-        conn.sender = Some(ProxySender { address: sender.ip(), terminates_tls: header.subject.is_some() });
-        if header.addresses.is_none() {
-            conn.identities = Arc::from([]);
-        }
-        if let Some(subject) = header.subject.as_deref().filter(|subject| !subject.is_empty())
-            && !self.add_subject(id, subject)
-        {
-            self.log_auth_failure(id, "the certificate's subject is too long", "client rejected");
-            self.close(id);
-        }
-    }
-
-    /// Counts a rejected connection, and logs it unless the same failure was logged recently.
-    pub(super) fn report_header_rejection(&mut self, sender: SocketAddr, rejection: &HeaderRejection) {
-        let counter = match rejection {
-            HeaderRejection::Gone => return,
-            HeaderRejection::Untrusted => Counter::ProxySenderUntrusted,
-            HeaderRejection::TooManyWaiting => Counter::ConnectionRejected,
-            HeaderRejection::Invalid(_) | HeaderRejection::TooLong | HeaderRejection::TimedOut => {
-                Counter::ProxyHeaderErrors
-            }
-        };
-        self.metrics.count(counter, 1);
-        let reason = rejection.to_string();
-        if self.auth_failure_log.on_failed(&sender.ip().to_string(), &reason, clock::monotonic()) {
-            tracing::warn!(peer = %sender, "closing a connection on the PROXY protocol port: {reason}");
-        }
-    }
+/// Returns whether a new connection must start with a header. In doubt it must.
+pub fn expects_header(link: &Connection, local: &LocalSettings) -> bool {
+    local.proxy_protocol.port.is_some_and(|port| !link.local_addr().is_ok_and(|local| local.port() != port))
 }

@@ -6,20 +6,14 @@
 use std::io;
 
 use config::ClientTls;
-use metrics::Counter;
 use net::buffer::ReceiveBuffer;
 use net::conn::{Connection, Handshakes};
 use net::tls::{FIRST_BYTE, Session};
 use process::shared::Shared;
-use runtime::clock;
-use rustls::pki_types::CertificateDer;
 use security::certificates::Certificates;
-use tls::{name, verify};
-use tree::acl::Identity;
+use tls::verify;
 
 use super::incoming::PortTlsMode;
-use crate::frontend::Frontend;
-use crate::mailbox::messages::ConnId;
 
 /// Why a connection was rejected during the TLS handshake.
 #[derive(Debug)]
@@ -91,64 +85,5 @@ impl ClientTlsAcceptor {
     /// Returns whether a client's certificate must match its IP address.
     pub fn checks_addresses(&self) -> bool {
         self.tls.checks_addresses
-    }
-}
-
-impl Frontend {
-    /// Adds the identities from a client's verified certificate. Fails if the client must be rejected. The
-    /// certificate of a proxy that terminates TLS is checked too, but gives no identity.
-    pub fn authenticate_certificate(
-        &mut self,
-        id: ConnId,
-        certificate: &CertificateDer<'_>,
-        has_to_fit: bool,
-    ) -> Result<(), TlsRejection> {
-        let conn = self.conn(id).ok_or(TlsRejection::Gone)?;
-        let is_senders = conn.has_forwarded_subject();
-        let address = if is_senders { conn.sender_address() } else { conn.link.peer_addr().ip() };
-        if has_to_fit && !name::is_for(certificate, &address.to_string()) {
-            let text =
-                "the certificate does not match the client's address, which ssl.clientHostnameVerification requires";
-            return Err(TlsRejection::Reported(text.into()));
-        }
-        if is_senders {
-            return Ok(());
-        }
-        let Some(subject) = name::of(certificate) else {
-            return Err(TlsRejection::Reported("the certificate cannot be parsed".into()));
-        };
-        match self.add_subject(id, &subject) {
-            true => Ok(()),
-            false => Err(TlsRejection::Reported("the certificate's subject is too long".into())),
-        }
-    }
-
-    /// Adds the identities of a verified certificate's subject. Returns false if they exceed the size limit.
-    pub(super) fn add_subject(&mut self, id: ConnId, subject: &str) -> bool {
-        let is_super = self.settings.auth.x509_super.as_deref() == Some(subject);
-        let own = [Identity::new("x509", subject)].into_iter();
-        let identities = own.chain(is_super.then(|| Identity::new("super", subject))).collect();
-        let Some(conn) = self.conn(id) else { return false };
-        tracing::debug!(peer = %conn.link.peer_addr().ip(), subject, is_super, "client authenticated with a certificate");
-        conn.add_identities(identities)
-    }
-
-    /// Counts and logs a rejected TLS connection.
-    pub fn report_tls_rejection(&mut self, id: ConnId, refusal: &TlsRejection) {
-        let is_crowded = matches!(refusal, TlsRejection::TooManyHandshakes);
-        let counter = if is_crowded { Counter::TlsHandshakeExceeded } else { Counter::UnsuccessfulHandshake };
-        self.metrics.count(counter, 1);
-        let TlsRejection::Reported(reason) = refusal else { return };
-        self.shared.count_failed_auth();
-        self.log_auth_failure(id, reason, "client rejected on a TLS port");
-    }
-
-    /// Logs an authentication failure, unless the same one was logged recently.
-    pub(crate) fn log_auth_failure(&mut self, id: ConnId, reason: &str, what: &str) {
-        if let Some(peer) = self.peer(id)
-            && self.auth_failure_log.on_failed(&peer.ip().to_string(), reason, clock::monotonic())
-        {
-            tracing::warn!(%peer, "{what}: {reason}");
-        }
     }
 }

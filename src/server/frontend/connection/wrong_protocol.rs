@@ -3,14 +3,8 @@
 //! Each frontend logs at most one warning per protocol per [`WARNING_INTERVAL`], with the number of suppressed
 //! warnings. A health check may connect every second, and a misconfigured fleet of clients retries forever.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-
-use proto::frame::FrameError;
-use runtime::clock::Now;
-
-use super::Phase;
-use crate::frontend::Frontend;
-use crate::mailbox::messages::ConnId;
 
 /// Minimum time between two warnings about the same protocol.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,36 +66,23 @@ struct LastWarning {
 }
 
 impl WrongProtocolLog {
-    /// If a warning may be logged now, returns how many were suppressed for this protocol.
-    fn should_warn(&mut self, protocol: WrongProtocol, now: Instant) -> Option<u64> {
-        let told = &mut self.0[protocol as usize];
-        if told.at.is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL) {
-            told.suppressed += 1;
-            return None;
-        }
-        told.at = Some(now);
-        Some(std::mem::take(&mut told.suppressed))
-    }
-}
-
-impl Frontend {
-    /// Logs a frame with an invalid length.
-    pub(crate) fn log_invalid_length(&mut self, id: ConnId, phase: Phase, error: FrameError, now: Now) {
-        if phase == Phase::Handshake {
-            return self.log_wrong_protocol(id, error.raw.to_be_bytes(), now);
-        }
-        let peer = self.peer(id);
-        tracing::warn!(?peer, %error, "closing a connection that sent an invalid frame length (the limit is jute.maxbuffer)");
-    }
-
     /// Logs a connection that starts with the bytes `first` instead of a ConnectRequest.
-    pub(crate) fn log_wrong_protocol(&mut self, id: ConnId, first: [u8; 4], now: Now) {
+    pub fn warn(&mut self, peer: SocketAddr, first: [u8; 4], now: Instant) {
         let protocol = WrongProtocol::of(first);
-        if let Some(passed_over) = self.wrong_protocol_log.should_warn(protocol, now.instant)
-            && let Some(peer) = self.peer(id)
-        {
+        if let Some(passed_over) = self.should_warn(protocol, now) {
             tracing::warn!(%peer, passed_over, "{}", protocol.explain());
         }
+    }
+
+    /// If a warning may be logged now, returns how many were suppressed for this protocol.
+    fn should_warn(&mut self, protocol: WrongProtocol, now: Instant) -> Option<u64> {
+        let last = &mut self.0[protocol as usize];
+        if last.at.is_some_and(|at| now.saturating_duration_since(at) < WARNING_INTERVAL) {
+            last.suppressed += 1;
+            return None;
+        }
+        last.at = Some(now);
+        Some(std::mem::take(&mut last.suppressed))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads a node for the web page: its data, Stat, ACL, and one sorted page of its children.
 //!
-//! [`browse`] reads the node immediately and scans its children in slices. The children are therefore not a consistent
+//! A query reads the node immediately and scans its children in slices. The children are therefore not a consistent
 //! snapshot: some may be added or removed between slices. The result is limited by [`DATA_LEN_MAX`] and
 //! [`CHILDREN_MAX`].
 //!
@@ -8,17 +8,12 @@
 //! because the page's users are not on the server's host.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
-use futures_channel::oneshot::Sender;
 use process::channels::{NodeQuery, NodeView};
-use runtime::clock::Now;
 use tree::code::Code;
 use tree::listing::ListingId;
-use tree::stat::Stat;
 
-use crate::executor::turn::Roles;
-use crate::frontend::Frontend;
+use crate::frontend::context::Context;
 
 /// Maximum bytes of data returned.
 pub const DATA_LEN_MAX: usize = 64 * 1024;
@@ -46,54 +41,37 @@ impl FirstNames<'_> {
     }
 }
 
-/// Handles one query.
-pub async fn browse(roles: Rc<Roles>, query: NodeQuery, answer: Sender<Result<NodeView, Code>>) {
-    let begun = roles.serve(Now::read(), |frontend| frontend.begin_browse(&query));
-    let (mut shown, listing, tree) = match begun {
-        Ok(begun) => begun,
-        Err(code) => return drop(answer.send(Err(code))),
-    };
-    let mut first = FirstNames { query: &query, names: BTreeSet::new() };
-    // The listing runs to its end even if the caller has given up.
-    while roles.serve(Now::read(), |frontend| frontend.step_browse(listing, tree, &mut first)) {
-        runtime::yield_now().await;
-    }
-    shown.has_more = first.names.len() > CHILDREN_MAX;
-    let names = first.names.into_iter().take(CHILDREN_MAX).collect();
-    shown.children = roles.serve(Now::read(), |frontend| frontend.with_stats(&query, names));
-    // The caller may have given up.
-    drop(answer.send(Ok(shown)));
+/// A query in progress.
+pub(crate) struct Browsing<'q> {
+    view: NodeView,
+    listing: ListingId,
+    first: FirstNames<'q>,
 }
 
-impl Frontend {
-    /// Reads the node and starts listing its children. Also returns the tree's replacement count, to detect a replaced
-    /// tree.
-    fn begin_browse(&mut self, query: &NodeQuery) -> Result<(NodeView, ListingId, u64), Code> {
+impl<'q> Browsing<'q> {
+    /// Reads the node and starts listing its children.
+    pub fn begin(query: &'q NodeQuery, context: &Context) -> Result<Browsing<'q>, Code> {
         tree::path::validate(&query.path).map_err(|_| Code::BadArguments)?;
-        let mut tree = self.tree.borrow_mut();
-        let node = tree.readable(&query.path, &query.identities, &self.settings.schemes)?;
-        let data = node.data().map(|data| {
-            let bytes = data.as_slice();
-            bytes[..bytes.len().min(DATA_LEN_MAX)].to_vec()
-        });
-        let (acl, stat) = tree.read_acl(&query.path, &query.identities, &self.settings.schemes)?;
-        let shown = NodeView { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false };
+        let (mut tree, schemes) = (context.tree.borrow_mut(), &context.settings.schemes);
+        let node = tree.readable(&query.path, &query.identities, schemes)?;
+        let data = node.data().map(|data| data.as_slice().iter().take(DATA_LEN_MAX).copied().collect());
+        let (acl, stat) = tree.read_acl(&query.path, &query.identities, schemes)?;
+        let view = NodeView { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false };
         let (listing, _) = tree.listing_begin(&query.path).ok_or(Code::NoNode)?;
-        Ok((shown, listing, self.tree_replacements))
+        Ok(Browsing { view, listing, first: FirstNames { query, names: BTreeSet::new() } })
     }
 
-    /// Scans one slice of children. Returns false when done, or if the tree was replaced, which discards the listing.
-    fn step_browse(&mut self, listing: ListingId, tree: u64, first: &mut FirstNames<'_>) -> bool {
-        tree == self.tree_replacements
-            && self.tree.borrow_mut().listing_step(listing, SLICE_NAMES, |name| first.offer(name))
+    /// Scans one slice of children. Returns false when done.
+    pub fn step(&mut self, context: &Context) -> bool {
+        context.tree.borrow_mut().listing_step(self.listing, SLICE_NAMES, |name| self.first.offer(name))
     }
 
-    fn with_stats(&self, query: &NodeQuery, names: Vec<Box<str>>) -> Vec<(Box<str>, Option<Stat>)> {
-        let tree = self.tree.borrow();
-        let parent = query.path.trim_end_matches('/');
-        let stat =
-            |name: &str| tree.exists(&format!("{parent}/{name}"), &query.identities, &self.settings.schemes).ok();
-        names.into_iter().map(|name| (name.clone(), stat(&name))).collect()
+    pub fn end(self, context: &Context) -> NodeView {
+        let (tree, FirstNames { query, names }) = (context.tree.borrow(), self.first);
+        let (parent, schemes) = (query.path.trim_end_matches('/'), &context.settings.schemes);
+        let stat = |name| tree.exists(&format!("{parent}/{name}"), &query.identities, schemes).ok();
+        let children = names.iter().take(CHILDREN_MAX).map(|name| (name.clone(), stat(name))).collect();
+        NodeView { children, has_more: names.len() > CHILDREN_MAX, ..self.view }
     }
 }
 

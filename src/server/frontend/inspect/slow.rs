@@ -12,11 +12,12 @@
 use std::time::{Duration, Instant};
 
 use codec::request::peek_path;
-use proto::opcode::OpCode;
+use ids::SessionId;
 use runtime::clock::Now;
 
-use crate::frontend::Frontend;
-use crate::frontend::connection::{RequestContext, op_letters};
+use crate::frontend::connection::op_letters;
+use crate::frontend::context::Context;
+use crate::frontend::pipeline::RequestContext;
 use crate::mailbox::messages::{Committed, StageTimes};
 
 const LINES_MAX: u32 = 5;
@@ -34,6 +35,50 @@ pub(crate) struct SlowLog {
 }
 
 impl SlowLog {
+    /// If a request is slow and may be logged, returns its duration and the number of suppressed lines.
+    #[inline]
+    fn is_slow(&mut self, received: Instant, context: &Context, now: Now) -> Option<(u64, u64)> {
+        let (took_ms, limit_ms) = (ms_between(received, now.instant), context.settings.slow_request_ms);
+        if limit_ms == 0 || took_ms < limit_ms {
+            return None;
+        }
+        Some((took_ms, self.take(now.instant)?))
+    }
+
+    /// Logs a write that is about to be answered, if it was slow.
+    pub(crate) fn on_write(&mut self, request: RequestContext, committed: &Committed, context: &Context, now: Now) {
+        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else { return };
+        let Committed { txn, stages: StageTimes { prepared, synced, committed }, .. } = committed;
+        tracing::warn!(
+            op = op_letters(request.op),
+            path = ?truncated(txn.op.path()),
+            session = %txn.session,
+            took_ms,
+            waited_ms = ms_between(request.received, *prepared),
+            disk_ms = ms_between(*prepared, *synced),
+            quorum_ms = ms_between(*synced, *committed),
+            answer_ms = ms_between(*committed, now.instant),
+            untold,
+            "slow write"
+        );
+    }
+
+    /// Logs a read that is about to be answered, if it was slow. A read can wait for earlier requests or for
+    /// backpressure.
+    pub(crate) fn on_read(
+        &mut self,
+        request: RequestContext,
+        body: &[u8],
+        session: SessionId,
+        context: &Context,
+        now: Now,
+    ) {
+        let Some((took_ms, untold)) = self.is_slow(request.received, context, now) else { return };
+        let path = peek_path(body).and_then(|path| str::from_utf8(path).ok());
+
+        tracing::warn!(op = op_letters(request.op), path = ?truncated(path), %session, took_ms, untold, "slow read");
+    }
+
     /// If a line may be logged now, returns how many were suppressed since the last one.
     fn take(&mut self, now: Instant) -> Option<u64> {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {
@@ -54,44 +99,6 @@ fn truncated(path: Option<&str>) -> String {
 
 fn ms_between(from: Instant, to: Instant) -> u64 {
     to.saturating_duration_since(from).as_millis() as u64
-}
-
-impl Frontend {
-    /// If a request is slow and may be logged, returns its duration and the number of suppressed lines.
-    fn is_slow(&mut self, received: Instant, now: Now) -> Option<(u64, u64)> {
-        let (took_ms, limit_ms) = (ms_between(received, now.instant), self.settings.slow_request_ms);
-        if limit_ms == 0 || took_ms < limit_ms {
-            return None;
-        }
-        Some((took_ms, self.slow.take(now.instant)?))
-    }
-
-    /// Logs a write that is about to be answered, if it was slow.
-    pub(crate) fn log_if_slow_write(&mut self, op: Option<OpCode>, committed: &Committed, received: Instant, now: Now) {
-        let Some((took_ms, untold)) = self.is_slow(received, now) else { return };
-        let Committed { txn, stages: StageTimes { prepared, synced, committed }, .. } = committed;
-        tracing::warn!(
-            op = op_letters(op),
-            path = ?truncated(txn.op.path()),
-            session = %txn.session,
-            took_ms,
-            waited_ms = ms_between(received, *prepared),
-            disk_ms = ms_between(*prepared, *synced),
-            quorum_ms = ms_between(*synced, *committed),
-            answer_ms = ms_between(*committed, now.instant),
-            untold,
-            "slow write"
-        );
-    }
-
-    /// Logs a read that is about to be answered, if it was slow. A read can wait for earlier requests or for
-    /// backpressure.
-    pub(crate) fn log_if_slow_read(&mut self, request: RequestContext, body: &[u8], now: Now) {
-        let Some((took_ms, untold)) = self.is_slow(request.received, now) else { return };
-        let path = peek_path(body).and_then(|path| str::from_utf8(path).ok());
-        let session = self.conn(request.conn).map(|conn| conn.session).unwrap_or_default();
-        tracing::warn!(op = op_letters(request.op), path = ?truncated(path), %session, took_ms, untold, "slow read");
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! multiRead: many reads in one request. A long one is written in slices, so that other requests need not wait.
 //!
-//! Most fit in one slice and are answered immediately. A longer one becomes a `Wait::MultiRead` at the head of its
-//! queue and advances one slice at a time. If a transaction was applied meanwhile, all nodes are checked again before
+//! Most fit in one slice and are answered immediately. A longer one stays at the head of its
+//! pipeline and advances one slice at a time. If a transaction was applied meanwhile, all nodes are checked again before
 //! the reply is sent.
 //!
 //! Invariant: the reply reflects the tree at the time when it completes. If a node has changed since it was read, the
@@ -10,7 +10,6 @@
 //! A connection has at most one. Its size is limited by [`ANSWER_MAX_BYTES`] and by a fraction of the connection memory
 //! limit.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,8 +18,7 @@ use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
 use proto::jute::{Reader, Record as _};
 use proto::opcode::OpCode;
-use proto::record::{ErrorResponse, MultiHeader, MultiReadOp, ReplyHeader, encode_multi_end};
-use runtime::clock::Now;
+use proto::record::{ErrorResponse, MultiHeader, MultiReadOp, encode_multi_end};
 use runtime::work::slice_len;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -29,12 +27,7 @@ use tree::scheme::Schemes;
 use tree::tree::Tree;
 
 use super::chunked_reply::{ChunkedReply, Sink};
-use super::pending::PendingMultiRead;
-use super::{put_data, put_names};
-use crate::frontend::Frontend;
-use crate::frontend::connection::RequestContext;
-use crate::frontend::queue::{Entry, Wait};
-use crate::mailbox::messages::ConnId;
+use super::{TreeView, Unanswered, put_data, put_names};
 
 /// Replies larger than this are rejected. A 1 MiB request could otherwise ask for gigabytes.
 const ANSWER_MAX_BYTES: usize = 64 << 20;
@@ -50,7 +43,7 @@ const ATTEMPTS_MAX: u32 = 3;
 const NAME_BYTES: usize = 32;
 
 /// Estimates whether the reply to the multiRead in `body` needs more than one slice.
-pub(in crate::frontend) fn is_long(tree: &Tree, body: &[u8]) -> bool {
+pub(super) fn is_long(tree: &Tree, body: &[u8]) -> bool {
     let (mut reader, mut reply_bytes) = (Reader::new(body), 0);
     for _ in 0..slice_len(SLICE_READS) {
         let Ok(Some(op)) = MultiReadOp::next(&mut reader) else { return false };
@@ -63,13 +56,6 @@ pub(in crate::frontend) fn is_long(tree: &Tree, body: &[u8]) -> bool {
         });
     }
     true
-}
-
-/// A tree as seen by a client with certain identities.
-struct TreeView<'t> {
-    tree: &'t Tree,
-    schemes: &'t Schemes,
-    identities: &'t [Identity],
 }
 
 impl TreeView<'_> {
@@ -104,25 +90,25 @@ impl TreeView<'_> {
         mark
     }
 
-    /// Writes the results of all reads in `body`. If they do not fit in one slice, returns how many did.
-    fn answer_short(
+    /// Writes the results of all reads in `body`, if they fit in one slice.
+    pub(super) fn answer_short(
         &self,
         body: &[u8],
         out: &mut ReplyFrame<'_>,
         traffic: &mut Namespaces,
-    ) -> Result<Option<usize>, Code> {
+    ) -> Result<(), Unanswered> {
         let mut reader = Reader::new(body);
         for count in 0..slice_len(SLICE_READS) {
             let Some(op) = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)? else {
                 encode_multi_end(&mut out.writer());
-                return Ok(None);
+                return Ok(());
             };
             if out.body_len() >= SLICE_BYTES {
-                return Ok(Some(count));
+                return Err(Unanswered::ManyReads(count));
             }
             self.answer(&op, out, Some(traffic));
         }
-        Ok(Some(slice_len(SLICE_READS)))
+        Err(Unanswered::ManyReads(slice_len(SLICE_READS)))
     }
 
     /// Returns whether all nodes still have the fingerprints in `seen`.
@@ -153,120 +139,73 @@ fn fingerprint(found: &Result<NodeRef<'_>, Code>) -> u64 {
     }
 }
 
-impl Frontend {
-    /// Answers a multiRead that fits in one slice. A longer one is put at the head of the queue.
-    pub(crate) fn multi_read(&mut self, request: RequestContext, body: &[u8], identities: &[Identity], now: Now) {
-        let Some(link) = self.conn(request.conn).map(|conn| Rc::clone(&conn.link)) else { return };
-        let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
-        let tree = tree.borrow();
-        let zxid = tree.last_zxid().to_wire();
-        let mut outbox = link.outbox();
-        let mut frame = outbox.frame();
-        ReplyHeader { xid: request.xid, zxid, err: 0 }.encode(&mut frame.writer());
-        let view = TreeView { tree: &tree, schemes: &settings.schemes, identities };
-        let Some(stopped) = view.answer_short(body, &mut frame, &mut self.metrics.namespaces).transpose() else {
-            let body_len = frame.finish();
-            drop(outbox);
-            return self.answered(request, zxid, body_len, now);
-        };
-        drop(frame);
-        drop(outbox);
-        match stopped {
-            Ok(recorded) => self.begin_multi_read(request, body, identities, tree.last_zxid(), recorded),
-            Err(code) => self.refuse(request, zxid, code, now),
-        }
+/// A multiRead in progress.
+#[derive(Debug)]
+pub struct PendingMultiRead {
+    body: Bytes,
+    identities: Arc<[Identity]>,
+    /// The number of bytes of `body` already processed.
+    read_bytes: usize,
+    answer: ChunkedReply,
+    /// The fingerprint of each node when it was read.
+    fingerprints: Vec<u64>,
+    /// The number of reads that the metrics include. An attempt that repeats them does not record them again.
+    recorded: usize,
+    began: Zxid,
+    attempts: u32,
+}
+
+impl PendingMultiRead {
+    /// Returns the memory used so far, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.body.len() + self.answer.held_bytes() + self.fingerprints.capacity() * size_of::<u64>()
     }
 
-    fn begin_multi_read(
+    /// Begins at the tree with the zxid `began`. The metrics already include the first `recorded` reads.
+    pub(crate) fn new(body: &[u8], identities: &[Identity], began: Zxid, recorded: usize) -> PendingMultiRead {
+        let (body, identities) = (Bytes::copy_from_slice(body), Arc::from(identities));
+        let (answer, fingerprints) = Default::default();
+        PendingMultiRead { body, identities, read_bytes: 0, answer, fingerprints, recorded, began, attempts: 1 }
+    }
+
+    /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is malformed.
+    pub(crate) fn step(
         &mut self,
-        request: RequestContext,
-        body: &[u8],
-        identities: &[Identity],
-        began: Zxid,
-        recorded: usize,
-    ) {
-        let pending = PendingMultiRead {
-            body: Bytes::copy_from_slice(body),
-            identities: Arc::from(identities),
-            read_bytes: 0,
-            answer: ChunkedReply::default(),
-            fingerprints: Vec::new(),
-            recorded,
-            began,
-            attempts: 1,
-        };
-        self.begin_long(request, Wait::MultiRead(Box::new(pending)));
-    }
-
-    /// Writes one slice of a connection's multiRead. Returns false when it is complete.
-    ///
-    /// # Errors
-    /// The code to reply with, if the reply is too long or the request is malformed.
-    pub(crate) fn step_multi_read(&mut self, id: ConnId) -> Result<bool, Code> {
-        // The connection borrows the whole frontend.
-        let mut traffic = std::mem::take(&mut self.metrics.namespaces);
-        let stepped = self.write_slice(id, &mut traffic);
-        self.metrics.namespaces = traffic;
-        stepped
-    }
-
-    fn write_slice(&mut self, id: ConnId, traffic: &mut Namespaces) -> Result<bool, Code> {
-        let answer_max = ANSWER_MAX_BYTES.min(self.answer_max_bytes());
-        let (tree, settings) = (Rc::clone(&self.tree), Rc::clone(&self.settings));
-        let Some(conn) = self.conn(id) else { return Ok(false) };
-        let Some(Wait::MultiRead(pending)) = conn.queue.first_wait_mut() else {
-            return Ok(false);
-        };
-        let tree = tree.borrow();
-        let pending = &mut **pending;
-        let view = TreeView { tree: &tree, schemes: &settings.schemes, identities: &pending.identities };
-        let is_last_attempt = pending.attempts == ATTEMPTS_MAX;
-        let (mut reads, start) = (0, pending.answer.len_bytes());
-        while is_last_attempt || (reads < slice_len(SLICE_READS) && pending.answer.len_bytes() - start < SLICE_BYTES) {
-            let mut reader = Reader::new(&pending.body[pending.read_bytes..]);
+        tree: &Tree,
+        schemes: &Schemes,
+        len_max: usize,
+        traffic: &mut Namespaces,
+    ) -> Result<bool, Code> {
+        let view = TreeView { tree, schemes, identities: &self.identities };
+        let is_last_attempt = self.attempts == ATTEMPTS_MAX;
+        let (mut reads, start) = (0, self.answer.len_bytes());
+        while is_last_attempt || (reads < slice_len(SLICE_READS) && self.answer.len_bytes() - start < SLICE_BYTES) {
+            let mut reader = Reader::new(&self.body[self.read_bytes..]);
             let op = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)?;
             let Some(op) = op else {
-                if pending.began == tree.last_zxid() || view.is_unchanged(&pending.body, &pending.fingerprints) {
-                    encode_multi_end(&mut pending.answer.writer());
+                if self.began == tree.last_zxid() || view.is_unchanged(&self.body, &self.fingerprints) {
+                    encode_multi_end(&mut self.answer.writer());
                     return Ok(false);
                 }
-                (pending.answer, pending.read_bytes, pending.began) = (ChunkedReply::default(), 0, tree.last_zxid());
-                pending.fingerprints.clear();
-                pending.attempts += 1;
+                (self.answer, self.read_bytes, self.began) = (ChunkedReply::default(), 0, tree.last_zxid());
+                self.fingerprints.clear();
+                self.attempts += 1;
                 return Ok(true);
             };
-            if pending.answer.len_bytes() > answer_max {
+            if self.answer.len_bytes() > ANSWER_MAX_BYTES.min(len_max) {
                 return Err(Code::MarshallingError);
             }
-            let is_new = pending.fingerprints.len() == pending.recorded;
-            pending.recorded += usize::from(is_new);
-            pending.fingerprints.push(view.answer(&op, &mut pending.answer, is_new.then_some(&mut *traffic)));
-            pending.answer.end_slice();
-            pending.read_bytes = pending.body.len() - reader.rest().len();
+            let is_new = self.fingerprints.len() == self.recorded;
+            self.recorded += usize::from(is_new);
+            self.fingerprints.push(view.answer(&op, &mut self.answer, is_new.then_some(&mut *traffic)));
+            self.answer.end_slice();
+            self.read_bytes = self.body.len() - reader.rest().len();
             reads += 1;
         }
         Ok(true)
     }
 
-    /// Sends the completed reply.
-    pub(crate) fn end_multi_read(&mut self, request: RequestContext, pending: PendingMultiRead, now: Now) {
-        let Some(link) = self.conn(request.conn).map(|conn| Rc::clone(&conn.link)) else { return };
-        let zxid = self.tree.borrow().last_zxid().to_wire();
-        let mut outbox = link.outbox();
-        let mut frame = outbox.frame();
-        ReplyHeader { xid: request.xid, zxid, err: 0 }.encode(&mut frame.writer());
-        pending.answer.append_to(&mut frame);
-        let body_len = frame.finish();
-        drop(outbox);
-        self.answered(request, zxid, body_len, now);
-    }
-
-    /// Puts a request whose reply takes several turns at the head of its connection's queue.
-    pub(crate) fn begin_long(&mut self, request: RequestContext, wait: Wait) {
-        let Some(conn) = self.conn(request.conn) else { return };
-        let (xid, op, received) = (request.xid, request.op, request.received);
-        conn.queue.push_front(Entry { xid, op, received, held_bytes: 0, large_bytes: 0, wait });
-        self.long_answers.push(request.conn);
-        self.listing_work.notify();
+    pub(crate) fn append_to(self, frame: &mut ReplyFrame<'_>) {
+        self.answer.append_to(frame);
     }
 }

@@ -6,9 +6,9 @@ use super::*;
 
 const CHILDREN: usize = 2000;
 
-fn add_children(frontend: &mut Core, client: &Client) {
-    frontend.commit(client.session, None, create_txn("/list"));
-    (0..CHILDREN).for_each(|number| frontend.commit(client.session, None, create_txn(&format!("/list/{number}"))));
+fn add_children(harness: &mut Harness, client: &Client) {
+    harness.commit(client.session, None, create_txn("/list"));
+    (0..CHILDREN).for_each(|number| harness.commit(client.session, None, create_txn(&format!("/list/{number}"))));
 }
 
 fn list() -> Request<'static> {
@@ -24,8 +24,8 @@ fn create(path: &str) -> Request<'_> {
     Request::Create(CreateRequest { path: Some(path.into()), data: None, acl: Some(vec![Acl::open()]), flags: 0 })
 }
 
-fn take_write(frontend: &mut Core) -> Option<ReplyTo> {
-    std::iter::from_fn(|| frontend.to_replica.pop()).find_map(|message| match message {
+fn take_write(harness: &mut Harness) -> Option<ReplyTo> {
+    std::iter::from_fn(|| harness.to_replica.pop()).find_map(|message| match message {
         ToReplica::Write(write) => Some(write.reply_to),
         _ => None,
     })
@@ -44,63 +44,63 @@ fn replies_in_order() -> [(i32, i32); 5] {
 #[test]
 fn a_write_waits_for_an_earlier_long_read_but_other_clients_do_not() {
     for long_read in [list(), multi_read("/list", 300)] {
-        let mut frontend = Core::new();
-        let (mut client, mut other) = (frontend.connect(), frontend.connect());
-        add_children(&mut frontend, &client);
-        let first = frontend.send_create(&mut client, 1, "/other");
+        let mut harness = Harness::new();
+        let (mut client, mut other) = (harness.connect(), harness.connect());
+        add_children(&mut harness, &client);
+        let first = harness.send_create(&mut client, 1, "/other");
         for (xid, request) in [(2, &long_read), (3, &watch("/value")), (4, &create("/value"))] {
-            frontend.send(&mut client, xid, request);
+            harness.send(&mut client, xid, request);
         }
-        frontend.commit_create(&client, first, "/other");
-        frontend.frontend.on_bytes(client.id, &mut client.inbox, Now::read());
-        assert!(take_write(&mut frontend).is_none());
-        frontend.send(&mut other, 1, &get_data("/other"));
+        harness.commit_create(&client, first, "/other");
+        harness.frontend.on_bytes(client.id, &mut client.inbox, Now::read());
+        assert!(take_write(&mut harness).is_none());
+        harness.send(&mut other, 1, &get_data("/other"));
         assert_eq!(other.reply_xids(), [1]);
 
-        while frontend.frontend.step_long_answers(Now::read()) {}
-        frontend.frontend.on_bytes(client.id, &mut client.inbox, Now::read());
-        let last = take_write(&mut frontend).expect("the write is read now");
-        frontend.commit_create(&client, last, "/value");
+        while harness.frontend.step_long_replies(Now::read()) {}
+        harness.frontend.on_bytes(client.id, &mut client.inbox, Now::read());
+        let last = take_write(&mut harness).expect("the write is read now");
+        harness.commit_create(&client, last, "/value");
         assert_eq!(xids_and_errors(&client), replies_in_order());
     }
 }
 
 #[test]
 fn a_read_that_becomes_long_while_it_is_queued_does_not_see_a_later_write() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect();
-    let first = frontend.send_create(&mut client, 1, "/other");
-    frontend.send(&mut client, 2, &list());
-    frontend.send(&mut client, 3, &watch("/value"));
-    let last = frontend.send_create(&mut client, 4, "/value");
-    add_children(&mut frontend, &client);
-    frontend.commit_create(&client, first, "/other");
-    frontend.commit_create(&client, last, "/value");
+    let mut harness = Harness::new();
+    let mut client = harness.connect();
+    let first = harness.send_create(&mut client, 1, "/other");
+    harness.send(&mut client, 2, &list());
+    harness.send(&mut client, 3, &watch("/value"));
+    let last = harness.send_create(&mut client, 4, "/value");
+    add_children(&mut harness, &client);
+    harness.commit_create(&client, first, "/other");
+    harness.commit_create(&client, last, "/value");
     assert_eq!(xids_and_errors(&client), replies_in_order());
-    assert!(!frontend.frontend.step_long_answers(Now::read()));
+    assert!(!harness.frontend.step_long_replies(Now::read()));
 }
 
 #[test]
 fn a_write_does_not_wait_for_short_reads() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect();
-    frontend.send_create(&mut client, 1, "/list");
-    frontend.send(&mut client, 2, &list());
-    frontend.send(&mut client, 3, &multi_read("/", 100));
-    frontend.send(&mut client, 4, &create("/value"));
-    assert!(take_write(&mut frontend).is_some());
+    let mut harness = Harness::new();
+    let mut client = harness.connect();
+    harness.send_create(&mut client, 1, "/list");
+    harness.send(&mut client, 2, &list());
+    harness.send(&mut client, 3, &multi_read("/", 100));
+    harness.send(&mut client, 4, &create("/value"));
+    assert!(take_write(&mut harness).is_some());
 }
 
 /// Regression: the read after the dropped write was answered, which ends kazoo's connection thread.
 #[test]
 fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect();
-    let first = frontend.send_create(&mut client, 1, "/a");
-    let dropped = frontend.send_create(&mut client, 2, "/b");
-    frontend.send(&mut client, 3, &get_data("/a"));
-    frontend.deliver(ToFrontend::Dropped { conn: client.id, request_id: dropped.request_id });
-    frontend.commit_create(&client, first, "/a");
+    let mut harness = Harness::new();
+    let mut client = harness.connect();
+    let first = harness.send_create(&mut client, 1, "/a");
+    let dropped = harness.send_create(&mut client, 2, "/b");
+    harness.send(&mut client, 3, &get_data("/a"));
+    harness.deliver(ToFrontend::Dropped { conn: client.id, request_id: dropped.request_id });
+    harness.commit_create(&client, first, "/a");
     assert_eq!(client.reply_xids(), [1]);
     assert!(client.link.is_closed());
 }
@@ -108,14 +108,14 @@ fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
 /// Regression: the rejection was sent at once, before the earlier reply.
 #[test]
 fn an_eager_acl_check_does_not_overtake_an_earlier_write() {
-    let mut frontend = Core::with(&["zookeeper.enableEagerACLCheck=true"]);
-    let mut client = frontend.connect();
+    let mut harness = Harness::with(&["zookeeper.enableEagerACLCheck=true"]);
+    let mut client = harness.connect();
     let TxnOp::Create(open) = create_txn("/closed") else { unreachable!() };
     let acl = AclList::anyone(tree::acl::perms::READ);
-    frontend.commit(client.session, None, TxnOp::Create(CreateTxn { acl, ..open }));
-    frontend.send(&mut client, 1, &create("/closed/a"));
+    harness.commit(client.session, None, TxnOp::Create(CreateTxn { acl, ..open }));
+    harness.send(&mut client, 1, &create("/closed/a"));
     assert_eq!(xids_and_errors(&client), [(1, Code::NoAuth.to_i32())]);
-    frontend.send_create(&mut client, 2, "/a");
-    frontend.send(&mut client, 3, &create("/closed/a"));
+    harness.send_create(&mut client, 2, "/a");
+    harness.send(&mut client, 3, &create("/closed/a"));
     assert!(client.replies().is_empty());
 }

@@ -3,14 +3,16 @@
 use proto::record::{ProxyHello, RESUME_OP, ResumeRequest, SetWatches2};
 
 use super::*;
+use crate::frontend::resume::welcome;
 
 const RESUME_XID: i32 = -8;
 
-impl Core {
+impl Harness {
     fn connect_proxy(&mut self) -> Client {
         let client = self.connect();
-        self.frontend.conn(client.id).expect("it is connected").proxy = Some(ProxyHello { is_health_check: false });
-        self.frontend.welcome_proxy([127, 0, 0, 1].into());
+        self.frontend.conns.get(client.id).expect("it is connected").proxy =
+            Some(ProxyHello { is_health_check: false });
+        welcome(&self.frontend.context, &mut self.frontend.results, [127, 0, 0, 1].into());
         client
     }
 
@@ -45,19 +47,19 @@ impl Core {
 
 #[test]
 fn commits_during_a_replay_are_sent_once_and_in_order() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect_proxy();
-    let after = frontend.committed;
-    frontend.create_nodes(5_000, 8);
-    frontend.send_resume(&mut client, after);
+    let mut harness = Harness::new();
+    let mut client = harness.connect_proxy();
+    let after = harness.committed;
+    harness.create_nodes(5_000, 8);
+    harness.send_resume(&mut client, after);
     let mut slices = 1;
-    while frontend.step(&mut client) == ReaderAction::Yield {
-        frontend.create_nodes(10, 8);
+    while harness.step(&mut client) == ReaderAction::Yield {
+        harness.create_nodes(10, 8);
         slices += 1;
     }
     assert!(slices >= 4, "{slices} slices");
-    let resumed = frontend.committed as i64;
-    frontend.create_nodes(1, 8);
+    let resumed = harness.committed as i64;
+    harness.create_nodes(1, 8);
     let events = (after as i64 + 1..=resumed).map(|zxid| (xid::NOTIFICATION, zxid));
     let expected = events.chain([(RESUME_XID, resumed), (xid::NOTIFICATION, resumed + 1)]);
     assert!(client.replies().iter().map(|(header, _)| (header.xid, header.zxid)).eq(expected));
@@ -65,55 +67,55 @@ fn commits_during_a_replay_are_sent_once_and_in_order() {
 
 #[test]
 fn a_replay_that_the_ring_overtakes_fails_and_leaves_its_slot_usable() {
-    let mut frontend = Core::with(&["ringkeeper.resultBufferMb=1"]);
-    let mut client = frontend.connect_proxy();
-    let after = frontend.committed;
-    frontend.create_nodes(2_000, 8);
-    frontend.send_resume(&mut client, after);
-    frontend.create_nodes(10, 100_000);
-    assert_eq!(frontend.step(&mut client), ReaderAction::Finish);
-    frontend.frontend.end_turn();
+    let mut harness = Harness::with(&["ringkeeper.resultBufferMb=1"]);
+    let mut client = harness.connect_proxy();
+    let after = harness.committed;
+    harness.create_nodes(2_000, 8);
+    harness.send_resume(&mut client, after);
+    harness.create_nodes(10, 100_000);
+    assert_eq!(harness.step(&mut client), ReaderAction::Finish);
+    harness.frontend.end_turn();
     let (last, _) = client.replies().pop().unwrap();
     assert_eq!(last, ReplyHeader { xid: RESUME_XID, zxid: 0, err: Code::RuntimeInconsistency.to_i32() });
 
-    frontend.frontend.disconnect(client.id);
-    while frontend.to_replica.pop().is_some() {}
-    let mut next = frontend.connect();
+    while harness.frontend.disconnect(client.id) {}
+    while harness.to_replica.pop().is_some() {}
+    let mut next = harness.connect();
     assert_eq!(next.id.slot, client.id.slot);
-    frontend.send(&mut next, 1, &watch("/a"));
-    frontend.commit(SessionId::new(1), None, create_txn("/a"));
+    harness.send(&mut next, 1, &watch("/a"));
+    harness.commit(SessionId::new(1), None, create_txn("/a"));
     assert_eq!(next.reply_xids(), [1, xid::NOTIFICATION]);
 }
 
 #[test]
 fn a_replay_waits_for_a_client_that_does_not_read() {
-    let mut frontend = Core::new();
-    let mut client = frontend.connect_proxy();
-    let after = frontend.committed;
-    frontend.create_nodes(100, 100_000);
-    frontend.send_resume(&mut client, after);
-    while frontend.step(&mut client) == ReaderAction::Yield {}
-    assert_eq!(frontend.step(&mut client), ReaderAction::Wait);
+    let mut harness = Harness::new();
+    let mut client = harness.connect_proxy();
+    let after = harness.committed;
+    harness.create_nodes(100, 100_000);
+    harness.send_resume(&mut client, after);
+    while harness.step(&mut client) == ReaderAction::Yield {}
+    assert_eq!(harness.step(&mut client), ReaderAction::Wait);
     assert!((OUTBOX_HIGH_BYTES..3 * OUTBOX_HIGH_BYTES).contains(&client.link.pending_bytes()));
-    assert!(frontend.frontend.held_here() >= client.link.pending_bytes());
-    while frontend.step(&mut client) != ReaderAction::Receive {
-        frontend.frontend.end_turn();
+    assert!(harness.frontend.budget.held_bytes() >= client.link.pending_bytes());
+    while harness.step(&mut client) != ReaderAction::Receive {
+        harness.frontend.end_turn();
     }
-    frontend.frontend.end_turn();
+    harness.frontend.end_turn();
     assert_eq!(client.replies().len(), 101);
 }
 
 #[test]
 fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
-    let mut frontend = Core::new();
-    frontend.connect_proxy();
+    let mut harness = Harness::new();
+    harness.connect_proxy();
     let mut catch_up = |first: Option<ToFrontend>| {
-        frontend.deliver(ToFrontend::SetMode { mode: Mode::Idle, config: None });
-        first.into_iter().for_each(|message| frontend.deliver(message));
-        frontend.create_nodes(3, 8);
-        frontend.deliver(ToFrontend::SetMode { mode: Mode::Follower, config: None });
-        frontend.create_nodes(1, 8);
-        frontend.frontend.welcome_proxy([127, 0, 0, 1].into()).member.replays_after
+        harness.deliver(ToFrontend::SetMode { mode: Mode::Idle, config: None });
+        first.into_iter().for_each(|message| harness.deliver(message));
+        harness.create_nodes(3, 8);
+        harness.deliver(ToFrontend::SetMode { mode: Mode::Follower, config: None });
+        harness.create_nodes(1, 8);
+        welcome(&harness.frontend.context, &mut harness.frontend.results, [127, 0, 0, 1].into()).0.replays_after
     };
     assert_eq!(catch_up(None), 1);
     assert_eq!(catch_up(Some(ToFrontend::Replaced)), 8);

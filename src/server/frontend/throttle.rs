@@ -8,20 +8,19 @@
 //! executed, or are dropped with their connection if they waited longer than the session timeout. No thread stalls:
 //! paused connections are woken by a notification.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use config::{ConnectionThrottle, LocalSessions};
+use config::{Config, ConnectionThrottle, LocalSessions};
 use ids::Millis;
-use metrics::{Counter, Latency, Summary};
+use metrics::{Counter, Latency, Metrics, Summary};
 use proto::opcode::OpCode;
-use runtime::clock::Now;
 use tree::code::Code;
 use tree::prep_eager::eager_check;
 
-use crate::frontend::connection::RequestContext;
-use crate::frontend::queue::Wait;
-use crate::frontend::{Frontend, ReaderAction};
-use crate::mailbox::messages::ConnId;
+use super::ReaderAction;
+use super::context::Context;
+use super::pipeline::RequestContext;
+use super::responder::Responder;
 
 /// The kind of session that a handshake requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,100 +98,67 @@ impl HandshakeBucket {
             self.drop_probability = (self.drop_probability - self.settings.drop_decrease).max(0.0);
         }
     }
+
+    /// Returns whether a handshake is admitted. Otherwise its connection is closed without a reply.
+    pub(super) fn admits(&mut self, is_renewal: bool, config: &Config, metrics: &mut Metrics, now: Millis) -> bool {
+        let kind = match &config.membership {
+            _ if is_renewal => HandshakeKind::Renewal,
+            Some(ensemble) if ensemble.local_sessions != LocalSessions::Never => HandshakeKind::Local,
+            _ => HandshakeKind::Global,
+        };
+        let draw = self.settings.tokens.map(|_| random::bits() as f64 / u64::MAX as f64);
+        let lacking = draw.and_then(|draw| self.take(kind, now, draw).err());
+        metrics.record(Summary::ConnectionTokenDeficit, lacking.map_or(0, u64::from));
+        metrics.count(Counter::ConnectionRejected, u64::from(lacking.is_some()));
+        lacking.is_none()
+    }
 }
 
-impl Frontend {
-    /// Returns whether a handshake is rejected. The connection is then closed without a reply.
-    pub(crate) fn throttle_handshake(&mut self, is_renewal: bool, now: Now) -> bool {
-        if self.handshakes.settings.tokens.is_none() {
-            self.metrics.record(Summary::ConnectionTokenDeficit, 0);
-            return false;
-        }
-        let draw = random::bits() as f64 / u64::MAX as f64;
-        let membership = self.settings.config.membership.as_ref();
-        let makes_local = membership.is_some_and(|ensemble| ensemble.local_sessions != LocalSessions::Never);
-        let kind = match (is_renewal, makes_local) {
-            (true, _) => HandshakeKind::Renewal,
-            (false, true) => HandshakeKind::Local,
-            (false, false) => HandshakeKind::Global,
-        };
-        let lacking = self.handshakes.take(kind, now.monotonic, draw).err();
-        self.metrics.record(Summary::ConnectionTokenDeficit, lacking.map_or(0, u64::from));
-        self.metrics.count(Counter::ConnectionRejected, u64::from(lacking.is_some()));
-        lacking.is_some()
+/// Checks a request that had to wait before it was read. If it must not be executed, returns what its reader does instead.
+pub(super) fn check_wait(client: &mut Responder<'_>, request: RequestContext) -> Result<(), Option<ReaderAction>> {
+    let throttle = &client.context.settings.config.local.request_throttle;
+    let waited = client.now.instant.saturating_duration_since(request.received);
+    client.metrics.time(Latency::ThrottleQueue, waited);
+    if throttle.drop_stale && throttle.stale_latency_check && waited > client.conn.timeout() {
+        client.metrics.count(Counter::StaleRequests, 1);
+        client.metrics.count(Counter::StaleRequestsDropped, 1);
+        return Err(Some(ReaderAction::Close));
     }
+    let is_exempt = matches!(request.op, None | Some(OpCode::Ping | OpCode::CloseSession));
+    if !is_exempt && throttle.op_wait_time_ms.is_some_and(|ms| waited > Duration::from_millis(ms.into())) {
+        client.metrics.count(Counter::ThrottledOps, 1);
+        client.refuse_in_turn(request, Code::ThrottledOp);
+        return Err(None);
+    }
+    Ok(())
+}
 
-    /// Returns whether the pipeline has reached its request limit.
-    pub(crate) fn is_pipeline_full(&self) -> bool {
-        let throttle = &self.settings.config.local.request_throttle;
-        throttle.max_requests.is_some_and(|max| self.waiting.get().requests >= max as usize)
+/// Returns whether a request is large and would exceed `largeRequestMaxBytes`. Its connection is then closed.
+#[inline]
+pub(super) fn refuses_large(frame_len: usize, context: &Context, metrics: &mut Metrics) -> bool {
+    let (in_process, limits) = (context.backlog.get().large_bytes, &context.settings.config.local.large_requests);
+    let is_refused = context.settings.is_large(frame_len) && in_process + frame_len > limits.max_bytes as usize;
+    if is_refused {
+        metrics.count(Counter::LargeRequestsRejected, 1);
+        tracing::warn!(frame_len, in_process, "closing a connection: largeRequestMaxBytes reached");
     }
+    is_refused
+}
 
-    /// Returns when the current request began to wait if its connection was paused, or otherwise the current time.
-    pub(crate) fn waiting_since(&mut self, id: ConnId, now: Now) -> Instant {
-        self.conn(id).and_then(|conn| conn.held_since).unwrap_or(now.instant)
+/// Implements `enableEagerACLCheck`: checks a write against this frontend's applied tree before it enters the pipeline.
+/// Returns the error code if it is rejected.
+///
+/// A write is not checked while earlier requests of its connection are unanswered. They may change the result, and
+/// their replies must be sent first.
+#[inline]
+pub(super) fn eager_refusal(Responder { conn, context, .. }: &Responder<'_>, op: OpCode, body: &[u8]) -> Option<Code> {
+    let is_checked = matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
+    if !context.settings.auth.eager_acl_check || !is_checked || !conn.pipeline.is_empty() {
+        return None;
     }
-
-    /// Checks a request that had to wait before it was read. Returns `Some` if it must not be executed.
-    pub(crate) fn throttle_request(&mut self, request: RequestContext, now: Now) -> Option<Option<ReaderAction>> {
-        let throttle = &self.settings.config.local.request_throttle;
-        let waited = now.instant.saturating_duration_since(request.received);
-        let is_exempt = matches!(request.op, None | Some(OpCode::Ping | OpCode::CloseSession));
-        let longest = throttle.op_wait_time_ms.map(|ms| Duration::from_millis(ms.into()));
-        let drops_stale = throttle.drop_stale && throttle.stale_latency_check;
-        self.metrics.time(Latency::ThrottleQueue, waited);
-        let timeout_ms = self.conn(request.conn)?.timeout_ms;
-        if drops_stale && waited > Duration::from_millis(timeout_ms.unsigned_abs().into()) {
-            self.metrics.count(Counter::StaleRequests, 1);
-            self.metrics.count(Counter::StaleRequestsDropped, 1);
-            return Some(Some(ReaderAction::Close));
-        }
-        if !is_exempt && longest.is_some_and(|longest| waited > longest) {
-            self.metrics.count(Counter::ThrottledOps, 1);
-            self.enqueue(request, Wait::Refused(Code::ThrottledOp));
-            self.run_queue(request.conn, now);
-            return Some(None);
-        }
-        None
-    }
-
-    /// Returns whether a request is large and would exceed `largeRequestMaxBytes`. Its connection is then closed.
-    pub(crate) fn refuse_large(&mut self, frame_len: usize) -> bool {
-        let settings = &self.settings.config.local.large_requests;
-        let is_large = settings.threshold_bytes.is_some_and(|threshold| frame_len > threshold as usize);
-        let in_process = self.waiting.get().large_bytes;
-        let refused = is_large && in_process + frame_len > settings.max_bytes as usize;
-        if refused {
-            self.metrics.count(Counter::LargeRequestsRejected, 1);
-            tracing::warn!(frame_len, in_process, "closing a connection: largeRequestMaxBytes reached");
-        }
-        refused
-    }
-
-    /// Returns how many bytes a queued request of this size counts towards `largeRequestMaxBytes`.
-    pub(crate) fn large_part(&self, frame_len: usize) -> u32 {
-        let threshold = self.settings.config.local.large_requests.threshold_bytes;
-        let is_large = threshold.is_some_and(|threshold| frame_len > threshold as usize);
-        if is_large { u32::try_from(frame_len).unwrap_or(u32::MAX) } else { 0 }
-    }
-
-    /// Implements `enableEagerACLCheck`: checks a write against this frontend's applied tree before it enters the pipeline.
-    /// Returns the error code if it is rejected.
-    ///
-    /// A write is not checked while earlier requests of its connection are unanswered. They may change the result, and
-    /// their replies must be sent first.
-    pub(crate) fn eager_refusal(&mut self, request: RequestContext, op: OpCode, body: &[u8]) -> Option<Code> {
-        let is_checked =
-            matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
-        if !self.settings.auth.eager_acl_check || !is_checked {
-            return None;
-        }
-        let conn = self.conn(request.conn).filter(|conn| conn.queue.is_empty())?;
-        let identities = std::sync::Arc::clone(&conn.identities);
-        let decoded = proto::record::Request::decode(op, body)?.ok()?;
-        let record = codec::request::to_tree(&decoded)?;
-        eager_check(&self.tree.borrow(), &self.settings.prep(), &identities, &record).err()
-    }
+    let decoded = proto::record::Request::decode(op, body)?.ok()?;
+    let request = codec::request::to_tree(&decoded)?;
+    eager_check(&context.tree.borrow(), &context.settings.prep(), &conn.identities, &request).err()
 }
 
 #[cfg(test)]

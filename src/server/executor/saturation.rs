@@ -16,8 +16,8 @@ use runtime::{clock, sleep};
 use rustix::time::{ClockId, clock_gettime};
 use tuning::{Machine, PlanOptions};
 
-use super::Frontend;
-use crate::executor::turn::Roles;
+use super::turn::Roles;
+use crate::frontend::Frontend;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -38,9 +38,10 @@ const REQUESTS_PER_WRITE_MIN: u64 = 5;
 pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
     let (mut detector, max) = {
         let frontend = roles.frontend();
-        let options = plan_options(&frontend.settings.config);
+        let options = plan_options(&frontend.context().settings.config);
         let max = tuning::serving_cores_max(&cpus, &options);
-        let Some(detector) = SaturationDetector::new(frontend.frontend_count, max, options.spin_us, frontend.sample())
+        let Some(detector) =
+            SaturationDetector::new(frontend.context().count, max, options.spin_us, take_sample(&frontend))
         else {
             return;
         };
@@ -49,12 +50,12 @@ pub async fn hint_when_saturated(roles: Rc<Roles>, cpus: Machine) {
     loop {
         sleep(SAMPLE_INTERVAL).await;
         let frontend = roles.frontend();
-        if detector.on_sample(frontend.sample()) {
+        if detector.on_sample(take_sample(&frontend)) {
             tracing::warn!(
                 "reads have saturated a serving core for {} s; to use more cores, raise ringkeeper.servingCores from {} \
                  to at most {max} and restart the server; each serving core keeps its own copy of the data in memory",
                 SUSTAINED_MS / 1000,
-                frontend.frontend_count
+                frontend.context().count
             );
         }
     }
@@ -79,17 +80,15 @@ struct Sample {
     connections: usize,
 }
 
-impl Frontend {
-    /// Takes a sample. This must run on the frontend's thread.
-    fn sample(&self) -> Sample {
-        let cpu = clock_gettime(ClockId::ThreadCPUTime);
-        Sample {
-            at: clock::monotonic(),
-            cpu_ms: cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000,
-            requests: self.requests.get(),
-            zxid: self.tree.borrow().last_zxid().to_u64(),
-            connections: self.connections,
-        }
+/// Takes a sample. This must run on the frontend's thread.
+fn take_sample(frontend: &Frontend) -> Sample {
+    let cpu = clock_gettime(ClockId::ThreadCPUTime);
+    Sample {
+        at: clock::monotonic(),
+        cpu_ms: cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000,
+        requests: frontend.context().requests.get(),
+        zxid: frontend.tree().borrow().last_zxid().to_u64(),
+        connections: frontend.connections_and_sessions().0,
     }
 }
 

@@ -1,15 +1,13 @@
-//! The tasks of a frontend: one accepts connections for all frontends, one adopts the connections handed to this frontend,
+//! The tasks of a frontend's connections: one accepts connections for all frontends, one adopts the connections handed to this frontend,
 //! one per connection reads, and one expires slow handshakes.
 //!
 //! Each address has one listening socket, and every connection goes to the frontend that has the fewest. With a socket per
-//! core (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
+//! frontend (SO_REUSEPORT), the kernel would distribute connections by hash, which is uneven for a few long-lived
 //! connections. A second server run by the same user would also start on the same port without an error.
 //!
 //! Invariant: no borrow of a role is held across an await.
 
-mod secure;
-
-use std::cell::{RefCell, RefMut};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -20,35 +18,23 @@ use std::task::Poll;
 use std::time::Duration;
 
 use config::{Config, LocalSettings};
-use futures_lite::StreamExt as _;
 use ids::Millis;
-use net::buffer::{Pool, ReceiveBuffer, ReplyBuffer};
-use net::conn::{Connection, ConnectionOptions, Flushed};
+use net::buffer::{Pool, ReceiveBuffer};
+use net::conn::{Connection, ConnectionOptions};
 use net::listener::{ListenAddress, ListenOptions, Listener};
-use process::channels::{NodeQuery, NodeView};
 use process::error::RunError;
-use process::memory;
-use process::reload::Reloads;
 use process::shared::Shared;
 use proto::proxy_protocol::Header;
-use runtime::blocking::ThreadPool;
 use runtime::clock::Now;
 use runtime::notify::Notify;
-use runtime::request_channel::RequestChannel;
 use runtime::sleep;
-use status::command::FourLetterCommand;
-use status::status_report::StatusReport;
-use tree::code::Code;
 
-use super::client_link::ClientLink;
-use super::incoming::{IncomingConnection, PortTlsMode};
-use super::proxy_port::{self, HeaderReader};
-use super::tls::ClientTlsAcceptor;
-use crate::executor::turn::Roles;
+use super::turn::Roles;
 use crate::frontend::ReaderAction;
-use crate::frontend::inspect::browse::browse;
-use crate::frontend::inspect::status_query::STATUS_QUERY_TIMEOUT;
-use crate::frontend::limits::budget::CHECK_INTERVAL;
+use crate::frontend::auth::add_certificate;
+use crate::frontend::connection::incoming::{IncomingConnection, PortTlsMode};
+use crate::frontend::connection::proxy_port::{self, HeaderReader};
+use crate::frontend::connection::tls::{ClientTlsAcceptor, TlsRejection};
 use crate::mailbox::messages::ConnId;
 use crate::mailbox::{Inlet, Outlet};
 
@@ -71,50 +57,6 @@ type Handshaking = RefCell<VecDeque<(Millis, ConnId)>>;
 
 /// A listening socket for clients, and its TLS mode (`None` for plaintext only).
 pub type ClientListener = (Listener, Option<PortTlsMode>);
-
-impl ClientLink for Connection {
-    fn peer_addr(&self) -> SocketAddr {
-        self.peer_addr()
-    }
-
-    fn is_sealed(&self) -> bool {
-        self.is_tls()
-    }
-
-    fn outbox(&self) -> RefMut<'_, ReplyBuffer> {
-        self.outbox()
-    }
-
-    fn pending_bytes(&self) -> usize {
-        self.pending_bytes()
-    }
-
-    fn try_flush(&self) -> io::Result<Flushed> {
-        self.try_flush()
-    }
-
-    fn flush_rest(self: Rc<Self>, resume: Rc<Notify>) {
-        runtime::spawn(async move {
-            if self.flush().await.is_err() {
-                self.close();
-            }
-            resume.notify();
-        })
-        .detach();
-    }
-
-    fn close(&self) {
-        self.close();
-    }
-
-    fn abandon(&self) {
-        self.abandon();
-    }
-
-    fn is_closed(&self) -> bool {
-        self.is_closed()
-    }
-}
 
 /// The state that a frontend's connection tasks share.
 pub struct Connections {
@@ -142,7 +84,7 @@ impl Connections {
         Connections { roles, shared, number, pool, handshaking, headers, tls_acceptor: acceptor }
     }
 
-    /// Accepts connections until a listening socket fails. Runs on core 0; `others` are the frontends from 1 on.
+    /// Accepts connections until a listening socket fails. Runs on frontend 0; `others` are the frontends from 1 on.
     ///
     /// # Errors
     /// If a listening socket fails.
@@ -151,7 +93,7 @@ impl Connections {
         listeners: Vec<ClientListener>,
         others: Vec<Outlet<IncomingConnection>>,
     ) -> io::Result<()> {
-        assert_eq!(self.number, 0, "the first serving core accepts");
+        assert_eq!(self.number, 0, "the first frontend accepts");
         // Poll all sockets in one task, so that cancelling it stops them all.
         let mut accepting: Vec<_> =
             listeners.iter().map(|listener| Box::pin(self.accept_from(listener, &others))).collect();
@@ -188,7 +130,7 @@ impl Connections {
         }
     }
 
-    /// Serves the connections that the accepting core hands to this one.
+    /// Serves the connections that the accepting frontend hands to this one.
     pub async fn take_over(self: Rc<Self>, inlet: Inlet<IncomingConnection>) {
         while let Some(arrivals) = inlet.receive().await {
             arrivals.into_iter().for_each(|arrival| self.start_serving(arrival));
@@ -199,7 +141,7 @@ impl Connections {
         let Ok(link) = accepted.bind(&self.pool) else {
             return self.shared.unassign(self.number);
         };
-        if self.roles.frontend().expects_header(&link) {
+        if proxy_port::expects_header(&link, &self.roles.frontend().context().settings.config.local) {
             runtime::spawn(Rc::clone(self).read_header(link, tls_mode)).detach();
         } else {
             self.register(link, tls_mode, ReceiveBuffer::new(&self.pool), None);
@@ -209,14 +151,19 @@ impl Connections {
     /// Registers a connection on the PROXY protocol port once its client is known.
     async fn read_header(self: Rc<Self>, mut link: Connection, tls_mode: Option<PortTlsMode>) {
         let (sender, mut inbox) = (link.peer_addr(), ReceiveBuffer::new(&self.pool));
-        let settings = Rc::clone(&self.roles.frontend().settings);
+        let settings = Rc::clone(&self.roles.frontend().context().settings);
         match self.headers.read(&link, &mut inbox, &settings.config.local).await {
             Ok(header) => {
                 link.set_peer_addr(header.addresses.map_or(sender, |(client, _)| client));
                 self.register(link, tls_mode, inbox, Some((sender, &header)));
             }
             Err(rejection) => {
-                self.roles.frontend().report_header_rejection(sender, &rejection);
+                if let Some(counter) = rejection.counter() {
+                    let (mut frontend, what) =
+                        (self.roles.frontend(), "closing a connection on the PROXY protocol port");
+                    frontend.metrics.count(counter, 1);
+                    frontend.authenticator().log_failure(sender, what, &rejection.to_string());
+                }
                 self.shared.unassign(self.number);
             }
         }
@@ -236,7 +183,7 @@ impl Connections {
             return self.shared.unassign(self.number);
         };
         if let Some((sender, header)) = forwarded {
-            self.roles.frontend().apply_header(id, sender, header);
+            self.roles.frontend().authenticate(id, now, |auth, client| auth.on_header(client, sender, header));
         }
         self.handshaking.borrow_mut().push_back((now.monotonic, id));
         if tls_mode != Some(PortTlsMode::Required) {
@@ -256,15 +203,52 @@ impl Connections {
         loop {
             sleep(timeout).await;
             let now = runtime::clock::monotonic().to_i64();
-            loop {
-                let due =
-                    self.handshaking.borrow().front().is_some_and(|(since, _)| since.to_i64() + timeout_ms <= now);
-                if !due {
-                    break;
-                }
-                let Some((_, id)) = self.handshaking.borrow_mut().pop_front() else { break };
+            let is_due = |(since, _): &mut (Millis, _)| since.to_i64() + timeout_ms <= now;
+            while let Some((_, id)) = self.handshaking.borrow_mut().pop_front_if(is_due) {
                 self.roles.frontend().expire_handshake(id);
             }
+        }
+    }
+
+    /// Serves a connection on a port that requires or allows TLS.
+    async fn serve_tls(
+        self: Rc<Self>,
+        link: Rc<Connection>,
+        id: ConnId,
+        resume: Rc<Notify>,
+        mut inbox: ReceiveBuffer,
+        tls_mode: PortTlsMode,
+    ) {
+        // Box the handshake future, which needs several KiB, so that the long-lived task stays small.
+        if let Err(refusal) = Box::pin(self.tls_handshake(&link, id, &mut inbox, tls_mode)).await {
+            self.roles.frontend().authenticate(id, Now::read(), |auth, client| auth.on_tls_rejection(client, &refusal));
+            if let TlsRejection::Reported(_) = refusal {
+                link.finish(&mut inbox, CLOSE_TIMEOUT).await;
+            }
+            return disconnect(&self.roles, id).await;
+        }
+        serve(Rc::clone(&self.roles), link, id, resume, inbox).await;
+    }
+
+    async fn tls_handshake(
+        &self,
+        link: &Connection,
+        id: ConnId,
+        inbox: &mut ReceiveBuffer,
+        tls_mode: PortTlsMode,
+    ) -> Result<(), TlsRejection> {
+        let acceptor = self.tls_acceptor.as_ref().expect("only a port with TLS has a TLS mode");
+        if acceptor.drops_early() && !self.roles.frontend().context().serves_clients() {
+            return Err(TlsRejection::Gone);
+        }
+        acceptor.accept(link, inbox, tls_mode, &self.shared).await?;
+        match link.peer_certificates().as_deref() {
+            Some([own, ..]) => self
+                .roles
+                .frontend()
+                .authenticate(id, Now::read(), |_, client| add_certificate(client, own, acceptor.checks_addresses()))
+                .unwrap_or(Err(TlsRejection::Gone)),
+            _ => Ok(()),
         }
     }
 }
@@ -288,50 +272,12 @@ async fn serve(roles: Rc<Roles>, link: Rc<Connection>, id: ConnId, resume: Rc<No
         }
     }
     drop((link, inbox));
-    while roles.serve_client(Now::read(), |frontend| frontend.disconnect_in_slices(id)) {
+    disconnect(&roles, id).await;
+}
+
+async fn disconnect(roles: &Roles, id: ConnId) {
+    while roles.serve_client(Now::read(), |frontend| frontend.disconnect(id)) {
         runtime::yield_now().await;
-    }
-}
-
-/// Writes long replies slice by slice.
-pub async fn step_long_answers(roles: Rc<Roles>) {
-    let work = Rc::clone(&roles.frontend().listing_work);
-    loop {
-        work.wait().await;
-        loop {
-            let now = Now::read();
-            if !roles.serve(now, |frontend| frontend.step_long_answers(now)) {
-                break;
-            }
-            runtime::yield_now().await;
-        }
-    }
-}
-
-/// Periodically checks paused and stalled connections, and returns free memory to the OS.
-pub async fn check_connections(roles: Rc<Roles>) {
-    let pool = ThreadPool::serial("memory");
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        let now = Now::read();
-        roles.serve(now, |frontend| frontend.check_connections(now));
-        let is_calm = roles.frontend().should_release_memory(now);
-        if is_calm {
-            // If no thread can be started, the allocator keeps the memory for reuse.
-            drop(pool.run(memory::release).await);
-        }
-    }
-}
-
-/// Sends the replies that earlier turns have left over.
-pub async fn flush_rest(roles: Rc<Roles>) {
-    let work = Rc::clone(&roles.frontend().flush_work);
-    loop {
-        work.wait().await;
-        while roles.frontend().has_unsent() {
-            runtime::yield_now().await;
-            roles.settle(Now::read());
-        }
     }
 }
 
@@ -394,55 +340,4 @@ async fn listen_at(
         let addresses = if addresses.is_empty() { "every address".to_owned() } else { addresses.join(", ") };
         RunError::Listen { address: addresses, port, source }
     })
-}
-
-/// Serves status queries from other threads.
-pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
-    loop {
-        let (request, now) = (channel.next().await, Now::read());
-        roles.serve(now, |frontend| frontend.query_status_for_thread(request.body, request.reply, now));
-    }
-}
-
-/// Serves node queries from other threads, concurrently.
-pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
-    loop {
-        let request = channel.next().await;
-        runtime::spawn(browse(Rc::clone(&roles), request.body, request.reply)).detach();
-    }
-}
-
-/// Applies reloaded settings.
-pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
-    let mut seen = 0;
-    loop {
-        let config = reloads.next(&mut seen).await;
-        roles.frontend().reload(Config::clone(&config));
-    }
-}
-
-/// Times out status queries that wait for an unresponsive core.
-pub async fn time_out_status_queries(roles: Rc<Roles>) {
-    let work = Rc::clone(&roles.frontend().status_work);
-    loop {
-        work.wait().await;
-        loop {
-            // With one executor, every query completes in the turn that started it.
-            if !roles.serve(Now::read(), |frontend| frontend.has_status_queries()) {
-                break;
-            }
-            sleep(STATUS_QUERY_TIMEOUT / 4).await;
-            let now = Now::read();
-            roles.serve(now, |frontend| frontend.expire_status_queries(now));
-        }
-    }
-}
-
-/// Sends clients the results of their Kerberos ticket verification.
-pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
-    let Some(mut results) = roles.frontend().kerberos.results.take() else { return };
-    while let Some(results) = results.next().await {
-        let now = Now::read();
-        roles.serve(now, |frontend| frontend.on_verified(results));
-    }
 }

@@ -1,0 +1,141 @@
+//! The background tasks of a frontend. Those of its connections are in `connections.rs`.
+
+use std::rc::Rc;
+
+use config::Config;
+use futures_channel::oneshot;
+use futures_lite::StreamExt as _;
+use process::channels::{NodeQuery, NodeView};
+use process::memory;
+use process::reload::Reloads;
+use process::shared::shedding::{ShedOrder, ShedOutcome};
+use runtime::blocking::ThreadPool;
+use runtime::clock::Now;
+use runtime::request_channel::RequestChannel;
+use runtime::sleep;
+use status::command::FourLetterCommand;
+use status::status_report::StatusReport;
+use tree::code::Code;
+
+use super::turn::Roles;
+use crate::frontend::connection::budget::CHECK_INTERVAL;
+use crate::frontend::inspect::browse::Browsing;
+use crate::frontend::inspect::status_query::{Requester, STATUS_QUERY_TIMEOUT};
+
+/// Writes long replies slice by slice.
+pub async fn step_long_replies(roles: Rc<Roles>) {
+    let wakeups = Rc::clone(&roles.frontend().context().wakeups);
+    loop {
+        wakeups.long_reply.wait().await;
+        loop {
+            let now = Now::read();
+            if !roles.serve(now, |frontend| frontend.step_long_replies(now)) {
+                break;
+            }
+            runtime::yield_now().await;
+        }
+    }
+}
+
+/// Periodically checks paused and stalled connections, and returns free memory to the OS.
+pub async fn check_connections(roles: Rc<Roles>) {
+    let pool = ThreadPool::serial("memory");
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let now = Now::read();
+        roles.serve(now, |frontend| frontend.check_connections(now));
+        let is_calm = roles.frontend().should_release_memory(now);
+        if is_calm {
+            // If no thread can be started, the allocator keeps the memory for reuse.
+            drop(pool.run(memory::release).await);
+        }
+    }
+}
+
+/// Sends the replies that earlier turns have left over.
+pub async fn flush_rest(roles: Rc<Roles>) {
+    let wakeups = Rc::clone(&roles.frontend().context().wakeups);
+    loop {
+        wakeups.flush.wait().await;
+        while roles.frontend().has_unsent() {
+            runtime::yield_now().await;
+            roles.settle(Now::read());
+        }
+    }
+}
+
+/// Serves status queries from other threads.
+pub async fn serve_status_queries(roles: Rc<Roles>, channel: RequestChannel<FourLetterCommand, StatusReport>) {
+    loop {
+        let (request, now) = (channel.next().await, Now::read());
+        roles.serve(now, |frontend| frontend.query_status(Requester::Thread(request.reply), request.body, now));
+    }
+}
+
+/// Serves node queries from other threads, concurrently.
+pub async fn serve_node_queries(roles: Rc<Roles>, channel: RequestChannel<NodeQuery, Result<NodeView, Code>>) {
+    loop {
+        let request = channel.next().await;
+        runtime::spawn(browse(Rc::clone(&roles), request.body, request.reply)).detach();
+    }
+}
+
+/// Applies reloaded settings.
+pub async fn apply_reloads(roles: Rc<Roles>, reloads: Reloads) {
+    let mut seen = 0;
+    loop {
+        let config = reloads.next(&mut seen).await;
+        roles.frontend().reload(Config::clone(&config));
+    }
+}
+
+/// Times out status queries that wait for an unresponsive frontend.
+pub async fn time_out_status_queries(roles: Rc<Roles>) {
+    let wakeups = Rc::clone(&roles.frontend().context().wakeups);
+    let expire = |now| roles.serve(now, |frontend| frontend.expire_status_queries(now));
+    loop {
+        wakeups.status_query.wait().await;
+        // With one executor, every query completes in the turn that started it.
+        while expire(Now::read()) {
+            sleep(STATUS_QUERY_TIMEOUT / 4).await;
+        }
+    }
+}
+
+/// Sends clients the results of their Kerberos ticket verification.
+pub async fn deliver_kerberos_results(roles: Rc<Roles>) {
+    let Some(mut results) = roles.frontend().authenticator().kerberos.results.take() else { return };
+    while let Some(result) = results.next().await {
+        let now = Now::read();
+        roles.serve(now, |it| it.authenticate(result.conn, now, |auth, client| auth.on_verified(client, result)));
+    }
+}
+
+/// Closes connections on the admin thread's orders, each in slices.
+pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<ShedOrder, ShedOutcome>) {
+    loop {
+        let order = orders.next().await;
+        let (_, sessions) = roles.frontend().connections_and_sessions();
+        let (mut outcome, mut next_slot) = (ShedOutcome { sessions, ..ShedOutcome::default() }, Some(0));
+        while let Some(slot) = next_slot.filter(|_| !order.reply.is_canceled()) {
+            let now = Now::read();
+            next_slot = roles.serve(now, |frontend| frontend.shed(order.body, slot, &mut outcome, now));
+            runtime::yield_now().await;
+        }
+        // The admin thread may have given up.
+        _ = order.reply.send(outcome);
+    }
+}
+
+/// Handles one node query. Its listing runs to the end even if the caller has given up, unless the tree is replaced.
+pub async fn browse(roles: Rc<Roles>, query: NodeQuery, reply: oneshot::Sender<Result<NodeView, Code>>) {
+    let tree = roles.frontend().tree_replacements();
+    let mut browsing = match roles.serve(Now::read(), |frontend| Browsing::begin(&query, frontend.context())) {
+        Ok(browsing) => browsing,
+        Err(code) => return drop(reply.send(Err(code))),
+    };
+    while roles.serve(Now::read(), |it| it.tree_replacements() == tree && browsing.step(it.context())) {
+        runtime::yield_now().await;
+    }
+    drop(reply.send(Ok(roles.serve(Now::read(), |frontend| browsing.end(frontend.context())))));
+}

@@ -1,0 +1,95 @@
+//! What every part of a frontend may read.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ids::Millis;
+use process::shared::Shared;
+use runtime::notify::Notify;
+use status::roles::Mode;
+use tree::tree::Tree;
+
+use super::pipeline::Backlog;
+use super::settings::FrontendSettings;
+use crate::mailbox::Outlet;
+use crate::mailbox::messages::{ClientConn, ConnId, ToReplica};
+
+/// A frontend's settings, its tree, and the server's mode.
+pub struct Context {
+    pub index: u16,
+    /// The number of frontends. Server-wide limits such as `globalOutstandingLimit` are divided among them.
+    pub count: usize,
+    pub settings: Rc<FrontendSettings>,
+    pub tree: Rc<RefCell<Tree>>,
+    pub to_replica: Outlet<ToReplica>,
+    pub shared: Arc<Shared>,
+    pub mode: Mode,
+    pub mode_since: Millis,
+    /// The member has no leader, and its clients wait for the next one.
+    pub is_suspended: bool,
+    /// Totals over the pipelines of all connections.
+    pub backlog: Rc<Cell<Backlog>>,
+    /// The number of requests since startup, shared with the other roles on the executor.
+    pub requests: Rc<Cell<u64>>,
+    pub wakeups: Rc<Wakeups>,
+}
+
+/// Wakes the executor's tasks when a frontend has work for them.
+#[derive(Default)]
+pub struct Wakeups {
+    /// A reply that takes several turns has begun.
+    pub long_reply: Notify,
+    /// A turn has ended with replies still unsent.
+    pub flush: Notify,
+    /// A status query has started, and needs a timeout.
+    pub status_query: Notify,
+    /// The replica's last message has arrived.
+    pub ended: Notify,
+}
+
+impl Context {
+    pub fn new(
+        (index, count): (u16, usize),
+        settings: Rc<FrontendSettings>,
+        tree: Rc<RefCell<Tree>>,
+        to_replica: Outlet<ToReplica>,
+        shared: Arc<Shared>,
+    ) -> Context {
+        let mode = if settings.config.membership.is_some() { Mode::Idle } else { Mode::Standalone };
+        let (mode_since, (is_suspended, backlog, requests, wakeups)) = (settings.started, Default::default());
+        Context {
+            index,
+            count,
+            settings,
+            tree,
+            to_replica,
+            shared,
+            mode,
+            mode_since,
+            is_suspended,
+            backlog,
+            requests,
+            wakeups,
+        }
+    }
+
+    /// Returns the last applied zxid, as a reply carries it.
+    #[inline]
+    pub fn zxid(&self) -> i64 {
+        self.tree.borrow().last_zxid().to_wire()
+    }
+
+    pub fn origin(&self, conn: ConnId) -> ClientConn {
+        ClientConn { frontend: self.index, conn }
+    }
+
+    /// Returns whether clients are served. They are not without a leader, or on a leader with `leaderServes=no`.
+    pub fn serves_clients(&self) -> bool {
+        match self.mode {
+            Mode::Idle => false,
+            Mode::Leader => self.settings.config.membership.as_ref().is_none_or(|membership| membership.leader_serves),
+            Mode::Standalone | Mode::Follower | Mode::Observer | Mode::ReadOnly => true,
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! A frontend's part of the operators' control requests: it checks the client's permission, writes the audit log, and
+//! reports this member's status. The replica routes and executes the requests (`replica/control.rs`).
+//!
+//! Invariant: nothing is read from a connection while its control request is unanswered, so no later write overtakes it.
+
+use std::cmp::Reverse;
+use std::slice;
+
+use ids::SessionId;
+use proto::jute::decode;
+use proto::record::{ControlCaller, ControlEnvelope, ControlMessage, ControlReply, ControlRequest, NO_MEMBER};
+use runtime::clock::Now;
+use security::audit::{AuditEvent, AuditOutcome};
+use security::control::{identities, is_allowed};
+use status::report::{self, ConnStatus, java_address};
+use tree::acl::perms;
+use tree::code::Code;
+
+use super::auth::Authenticator;
+use super::auth::audit::{Auditor, user_names};
+use super::context::Context;
+use super::inspect::status_query::StatusQuery;
+use super::pipeline::RequestContext;
+use super::responder::Responder;
+use super::settings::FrontendSettings;
+use crate::mailbox::messages::{ControlCall, ToReplica};
+
+/// The limit for the lists in a reply, in bytes: about 400 connections. `jute.maxbuffer` applies if it is lower, because
+/// a reply must fit into a packet between members.
+const LIST_LEN_MAX: usize = 64 << 10;
+
+/// Passes a control request to the replica, or rejects it.
+pub fn submit(client: &mut Responder<'_>, auth: &mut Authenticator, request: RequestContext, body: &[u8]) {
+    let Ok(record) = decode(body) else { return client.refuse_in_turn(request, Code::MarshallingError) };
+    let needed = if matches!(record, ControlRequest::Status { .. }) { perms::READ } else { perms::WRITE };
+    let (conn, Context { settings, tree, to_replica, .. }) = (&client.conn, client.context);
+    let identities = conn.identities.iter().map(|one| (one.scheme.to_string(), one.id.to_string())).collect();
+    let caller = ControlCaller { session: conn.session.to_i64(), ip: java_address(conn.peer().ip()), identities };
+    if !is_allowed(&caller, needed, &tree.borrow(), &settings.schemes) {
+        audit_control(&mut client.output.audit, settings, &record, &caller, AuditOutcome::Failure);
+        auth.log_failure(conn.peer(), "control request refused", "no permission on /zookeeper/config");
+        return client.refuse_in_turn(request, Code::NoAuth);
+    }
+    let (reply_to, list_len_max) = (client.submit(request, 0), LIST_LEN_MAX.min(settings.frame_len_max_bytes) as i32);
+    to_replica.post(ToReplica::Control(Box::new(ControlCall { reply_to, caller, request: record, list_len_max })));
+}
+
+/// Logs a change that this server executes for another member's client.
+pub fn log_execution(
+    (request, caller): &(ControlRequest, ControlCaller),
+    auditor: &mut Auditor,
+    settings: &FrontendSettings,
+) {
+    let Some((operation, target)) = change(request) else { return };
+    let identities = identities(caller);
+    let users: Vec<&str> = identities.iter().map(|identity| settings.schemes.user_name(identity)).collect();
+    tracing::info!(ip = %caller.ip, ?users, operation, target, "executing a control request from another member");
+    audit_control(auditor, settings, request, caller, AuditOutcome::Success);
+}
+
+/// Logs the result of a change, even if the client has disconnected meanwhile.
+pub fn log_result(call: &ControlCall, reply: &ControlReply, auditor: &mut Auditor, settings: &FrontendSettings) {
+    let ControlCall { request, caller, .. } = call;
+    let (Some((operation, target)), ip) = (change(request), &caller.ip) else { return };
+    let outcome = match reply {
+        // Like a dry run, this changes nothing.
+        ControlReply::TransferLeader { leader, successor, .. } if leader == successor => return,
+        ControlReply::Refused { reason } => {
+            tracing::warn!(%ip, operation, target, "control request refused: {reason}");
+            AuditOutcome::Failure
+        }
+        ControlReply::Unknown { reason } => {
+            tracing::warn!(%ip, operation, target, "the result of a control request is unknown: {reason}");
+            AuditOutcome::Unknown
+        }
+        _ => {
+            tracing::info!(%ip, operation, target, "control request accepted");
+            AuditOutcome::Success
+        }
+    };
+    audit_control(auditor, settings, request, caller, outcome);
+}
+
+fn audit_control(
+    auditor: &mut Auditor,
+    settings: &FrontendSettings,
+    request: &ControlRequest,
+    caller: &ControlCaller,
+    outcome: AuditOutcome,
+) {
+    let (Some(audit), Some((operation, target))) = (&settings.audit, change(request)) else { return };
+    let user = user_names(&identities(caller), audit, &settings.schemes);
+    let event = AuditEvent {
+        session: Some(SessionId::new(caller.session)),
+        user: &user,
+        ip: Some(&caller.ip),
+        operation,
+        znode: None,
+        znode_type: None,
+        acl: None,
+        outcome,
+    };
+    auditor.batch.add_with_target(audit, &event, Some(&target));
+}
+
+/// Returns the reply to a status request. `summary` is the output of `srvr`.
+pub fn status(
+    context: &Context,
+    envelope: &ControlEnvelope,
+    query: &StatusQuery,
+    summary: String,
+    now: Now,
+) -> ControlReply {
+    let (wanted, shows_ids) = match &envelope.message {
+        ControlMessage::Request { request: ControlRequest::Status { session, .. }, caller } => {
+            (SessionId::new(*session), shows_session_ids(context, caller))
+        }
+        _ => (SessionId::NONE, false),
+    };
+    let is_listed = |conn: &&ConnStatus| {
+        conn.session.as_ref().is_some_and(|session| wanted == SessionId::NONE || session.id == wanted)
+    };
+    let listed =
+        busiest_first(query.frontends.iter().flat_map(|frontend| &frontend.conns).filter(is_listed).collect(), now);
+    let lines: Vec<String> = envelope.fit(listed.iter().map(|conn| cons_line(conn, shows_ids))).collect();
+    let ensemble = query.replica.ensemble.as_ref();
+    ControlReply::Status {
+        member: envelope.to,
+        leader: ensemble.and_then(|ensemble| ensemble.leader).map_or(NO_MEMBER, |sid| sid.to_u64().cast_signed()),
+        epoch: ensemble.map_or(0, |ensemble| ensemble.epoch.into()),
+        has_session: context.tree.borrow().has_session(wanted),
+        summary,
+        connections: lines.concat(),
+        average_rates: listed[..lines.len()].iter().map(|conn| average_rate(conn, now)).collect(),
+        unlisted_count: (listed.len() - lines.len()) as i64,
+    }
+}
+
+/// Whether a client may see session ids. A session's password follows from its id, so the id suffices to close it.
+fn shows_session_ids(context: &Context, caller: &ControlCaller) -> bool {
+    context.settings.whitelist.allows("cons")
+        || is_allowed(caller, perms::WRITE, &context.tree.borrow(), &context.settings.schemes)
+}
+
+/// Sorts connections by the better of two ranks: by their requests in total, and by their average rate. A list that is
+/// cut short then still has a busy client that has only just connected.
+fn busiest_first(mut conns: Vec<&ConnStatus>, now: Now) -> Vec<&ConnStatus> {
+    conns.sort_unstable_by_key(|conn| Reverse(conn.received));
+    let mut ranked: Vec<(usize, &ConnStatus)> = conns.into_iter().enumerate().collect();
+    ranked.sort_by_cached_key(|(_, conn)| Reverse(average_rate(conn, now)));
+    for (by_rate, (rank, _)) in ranked.iter_mut().enumerate() {
+        *rank = by_rate.min(*rank);
+    }
+    ranked.sort_unstable_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, conn)| conn).collect()
+}
+
+/// Returns the requests per second since a connection was opened, over at least one second.
+fn average_rate(conn: &ConnStatus, now: Now) -> i64 {
+    let age_ms = conn.session.as_ref().map_or(0, |session| now.wall.to_i64() - session.established_ms);
+    conn.received.cast_signed().saturating_mul(1000) / age_ms.max(1000)
+}
+
+fn cons_line(conn: &ConnStatus, shows_id: bool) -> String {
+    let mut conn = conn.clone();
+    if !shows_id && let Some(session) = &mut conn.session {
+        session.id = SessionId::NONE;
+    }
+    report::cons(slice::from_ref(&conn))
+}
+
+/// Returns the name and the target of a request for the logs, or `None` if it changes nothing.
+fn change(request: &ControlRequest) -> Option<(&'static str, String)> {
+    match *request {
+        ControlRequest::TransferLeader { successor, is_dry_run: false, .. } => {
+            Some(("transferLeader", if successor == NO_MEMBER { "any".to_owned() } else { successor.to_string() }))
+        }
+        ControlRequest::CloseSession { session, is_dry_run: false } => {
+            Some(("closeSession", SessionId::new(session).to_string()))
+        }
+        _ => None,
+    }
+}

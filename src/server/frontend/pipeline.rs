@@ -1,0 +1,336 @@
+//! A connection's unanswered requests, in order. It decides which request may start, and which is answered next.
+//!
+//! A reply needs a [`Turn`]. Only the pipeline creates one, only for its oldest request, and only after the previous turn has
+//! ended with a reply. Replies can therefore be neither reordered nor skipped: if a request gets none, no later one does.
+//!
+//! A write is sent to the replica without waiting for earlier requests. Those must be answered before it is applied, or an
+//! earlier read would see it. `responder.rs` ensures this by completing a long reply at once. That makes other clients
+//! wait, so a write may not start while a read that is expected to be long is unanswered. The expectation is wrong only if
+//! the znodes grow while the read is queued.
+//!
+//! Invariant: a frontend's totals equal the sum over its live pipelines.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::ops::{AddAssign, Deref, SubAssign};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use proto::opcode::OpCode;
+use tree::acl::Identity;
+use tree::code::Code;
+
+use super::read::listing::PendingListing;
+use super::read::multi_read::PendingMultiRead;
+
+/// Maximum queued requests per connection. This is needed in addition to `globalOutstandingLimit`, which counts only
+/// requests with a positive xid.
+const LEN_MAX: usize = 4096;
+
+/// Identifies the request that a reply belongs to.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestContext {
+    /// The request's xid, which the reply echoes.
+    pub xid: i32,
+    /// The operation, or `None` for an unknown opcode.
+    pub op: Option<OpCode>,
+    /// When the request arrived.
+    pub received: Instant,
+}
+
+/// The permission to send a connection's next reply.
+#[must_use = "no later request is answered until this one is"]
+pub(crate) struct Turn(RequestContext);
+
+impl Deref for Turn {
+    type Target = RequestContext;
+
+    fn deref(&self) -> &RequestContext {
+        &self.0
+    }
+}
+
+/// How a request is answered when its turn comes.
+pub(crate) enum Answer {
+    /// From the tree, with the identities that the client had when the request arrived.
+    Read {
+        body: Bytes,
+        identities: Arc<[Identity]>,
+        is_long: bool,
+    },
+    Refusal(Code),
+    /// With this encoded record.
+    Record(Bytes),
+}
+
+/// A reply that is being written slice by slice.
+pub(crate) enum LongReply {
+    Listing(Box<PendingListing>),
+    MultiRead(Box<PendingMultiRead>),
+}
+
+/// The requests of one connection.
+pub(crate) struct Pipeline {
+    entries: VecDeque<Entry>,
+    /// Whether a [`Turn`] has begun and not ended.
+    is_answering: bool,
+    /// The id of the last request to the replica.
+    last_id: u32,
+    backlog: Backlog,
+    totals: Rc<Cell<Backlog>>,
+}
+
+struct Entry {
+    request: RequestContext,
+    /// The memory that it uses, in bytes.
+    held_bytes: u32,
+    /// Its size, if it counts as a large request.
+    large_bytes: u32,
+    wait: Wait,
+}
+
+/// What a request waits for.
+enum Wait {
+    /// The replica's result for this id: a transaction, a rejection or a session.
+    Result(u32),
+    /// The replica's report that it has delivered all earlier commits. The sync then becomes a read.
+    Sync(u32, Bytes),
+    /// Only the requests before it.
+    Turn(Answer),
+    Long(LongReply),
+    /// It gets no reply, and stays here so that no later request does.
+    Forever,
+}
+
+impl Pipeline {
+    /// Creates an empty pipeline that contributes to `totals`.
+    pub fn new(totals: &Rc<Cell<Backlog>>) -> Pipeline {
+        let (entries, backlog) = Default::default();
+        Pipeline { entries, is_answering: false, last_id: 0, backlog, totals: Rc::clone(totals) }
+    }
+
+    /// Whether every request has been answered.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty() && !self.is_answering
+    }
+
+    pub fn backlog(&self) -> Backlog {
+        self.backlog
+    }
+
+    /// Whether the next request may start. None may while a control request is unanswered, so that no write overtakes it.
+    #[inline]
+    pub fn may_start(&self, is_write: impl FnOnce() -> bool) -> bool {
+        let is_control = |last: &Entry| last.request.op.is_none() && matches!(last.wait, Wait::Result(_));
+        let must_wait = self.entries.back().is_some_and(is_control) || (self.backlog.long_reads > 0 && is_write());
+        self.entries.len() < LEN_MAX && !must_wait
+    }
+
+    /// Begins the turn of a new request, if no earlier one is unanswered.
+    #[inline]
+    pub fn begin(&mut self, request: RequestContext) -> Option<Turn> {
+        self.is_empty().then(|| self.is_answering = true).map(|()| Turn(request))
+    }
+
+    /// Adds a request that waits only for its turn.
+    pub fn push(&mut self, request: RequestContext, answer: Answer) {
+        let body_len = if let Answer::Read { body, .. } = &answer { body.len() } else { 0 };
+        self.push_entry(request, Wait::Turn(answer), body_len, false);
+    }
+
+    /// Adds a request that waits for the replica's result, and returns its id.
+    #[inline]
+    pub fn submit(&mut self, request: RequestContext, body_len: usize, is_large: bool) -> u32 {
+        self.last_id = self.last_id.wrapping_add(1);
+        self.push_entry(request, Wait::Result(self.last_id), body_len, is_large);
+        self.last_id
+    }
+
+    /// Adds a sync, and returns its id.
+    pub fn submit_sync(&mut self, request: RequestContext, body: &Bytes) -> u32 {
+        self.last_id = self.last_id.wrapping_add(1);
+        self.push_entry(request, Wait::Sync(self.last_id, body.clone()), body.len(), false);
+        self.last_id
+    }
+
+    /// Records a result that needs no transaction, and may overtake earlier commits. Without an `answer`, the request gets
+    /// no reply. Returns the request if it was still waiting.
+    pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
+        assert!(!matches!(answer, Some(Answer::Read { is_long: true, .. })), "the totals would change");
+        let entry = self.waiting(id)?;
+        entry.wait = answer.map_or(Wait::Forever, Wait::Turn);
+        Some(entry.request)
+    }
+
+    /// Turns a completed sync into a read.
+    pub fn on_synced(&mut self, id: u32) {
+        if let Some(Entry { wait: Wait::Sync(_, body), .. }) = self.waiting(id) {
+            let body = std::mem::take(body);
+            self.resolve(id, Some(Answer::Read { body, identities: Arc::default(), is_long: false }));
+        }
+    }
+
+    /// Begins the turn of a write that has just been applied. If an earlier request is unanswered, it gets no reply instead.
+    #[inline]
+    pub fn on_committed(&mut self, id: u32) -> Option<Turn> {
+        let turn = self.pop_if(|first| matches!(first.wait, Wait::Result(first) if first == id));
+        if turn.is_none() {
+            let entry = self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(_)));
+            let wait = std::mem::replace(&mut entry.expect("a write is queued until its commit").wait, Wait::Forever);
+            assert!(matches!(wait, Wait::Result(first) if first == id), "commits arrive in request order");
+        }
+        turn.map(|(turn, _)| turn)
+    }
+
+    /// Begins the turn of the handshake, which is a connection's first request.
+    pub fn on_handshake_result(&mut self) -> Option<Turn> {
+        self.pop_if(|first| first.request.op == Some(OpCode::CreateSession)).map(|(turn, _)| turn)
+    }
+
+    /// Begins the turn of the oldest request, if it waits for nothing else.
+    #[inline]
+    pub fn next(&mut self) -> Option<(Turn, Answer)> {
+        let (turn, Wait::Turn(answer)) = self.pop_if(|first| matches!(first.wait, Wait::Turn(_)))? else { return None };
+        Some((turn, answer))
+    }
+
+    /// Ends a turn, because its reply is in the outbox.
+    #[inline]
+    pub fn end(&mut self, Turn(request): Turn) -> RequestContext {
+        assert!(std::mem::take(&mut self.is_answering), "the turn belongs to another connection");
+        request
+    }
+
+    /// Interrupts a turn whose reply takes several slices. Its request stays the oldest.
+    pub fn interrupt(&mut self, turn: Turn, reply: LongReply) {
+        let entry = Entry { request: self.end(turn), held_bytes: 0, large_bytes: 0, wait: Wait::Long(reply) };
+        self.count(&entry, Backlog::add_assign);
+        self.entries.push_front(entry);
+    }
+
+    pub fn long_reply(&mut self) -> Option<&mut LongReply> {
+        if let Wait::Long(reply) = &mut self.entries.front_mut()?.wait { Some(reply) } else { None }
+    }
+
+    /// Continues the interrupted turn.
+    pub fn take_long_reply(&mut self) -> Option<(Turn, LongReply)> {
+        let (turn, Wait::Long(reply)) = self.pop_if(|first| matches!(first.wait, Wait::Long(_)))? else { return None };
+        Some((turn, reply))
+    }
+
+    /// Returns the id of the oldest request, if it is a sync that waits for the replica.
+    pub fn first_sync(&self) -> Option<u32> {
+        if let Wait::Sync(id, _) = self.entries.front()?.wait { Some(id) } else { None }
+    }
+
+    /// Whether no further reply can follow. The connection must then close, because a client cannot tell.
+    pub fn has_ended(&self) -> bool {
+        self.entries.front().is_some_and(|first| matches!(first.wait, Wait::Forever))
+    }
+
+    /// Checks all pipelines of a frontend between two turns of its executor.
+    pub fn check<'p>(pipelines: impl Iterator<Item = &'p Pipeline>, mut totals: Backlog) {
+        for Pipeline { entries, is_answering, backlog, .. } in pipelines {
+            assert!(!is_answering, "a turn was dropped without a reply");
+            assert!(entries.len() <= LEN_MAX && backlog.queues == usize::from(!entries.is_empty()));
+            totals -= *backlog;
+        }
+        assert_eq!(totals, Backlog::default(), "the totals include a pipeline that is gone");
+    }
+
+    fn waiting(&mut self, id: u32) -> Option<&mut Entry> {
+        self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(at) | Wait::Sync(at, _) if at == id))
+    }
+
+    #[inline]
+    fn push_entry(&mut self, request: RequestContext, wait: Wait, body_len: usize, is_large: bool) {
+        let bytes = |len| u32::try_from(len).unwrap_or(u32::MAX);
+        let large_bytes = if is_large { bytes(body_len) } else { 0 };
+        let entry = Entry { request, held_bytes: bytes(size_of::<Entry>() + body_len), large_bytes, wait };
+        self.count(&entry, Backlog::add_assign);
+        self.entries.push_back(entry);
+    }
+
+    #[inline]
+    fn pop_if(&mut self, is_due: impl FnOnce(&Entry) -> bool) -> Option<(Turn, Wait)> {
+        let entry = self.entries.pop_front_if(|first| !self.is_answering && is_due(first))?;
+        self.count(&entry, Backlog::sub_assign);
+        self.is_answering = true;
+        Some((Turn(entry.request), entry.wait))
+    }
+
+    /// Updates the totals for an entry that is about to be added, or has been removed.
+    #[inline]
+    fn count(
+        &mut self,
+        Entry { request, held_bytes, large_bytes, wait }: &Entry,
+        apply: impl Fn(&mut Backlog, Backlog),
+    ) {
+        let one = Backlog {
+            requests: usize::from(request.xid > 0),
+            writes: usize::from(request.xid > 0 && request.op.is_some_and(OpCode::is_write)),
+            long_reads: usize::from(matches!(wait, Wait::Turn(Answer::Read { is_long: true, .. }) | Wait::Long(_))),
+            queues: usize::from(self.entries.is_empty()),
+            held_bytes: *held_bytes as usize,
+            large_bytes: *large_bytes as usize,
+        };
+        let mut totals = self.totals.get();
+        apply(&mut self.backlog, one);
+        apply(&mut totals, one);
+        self.totals.set(totals);
+    }
+}
+
+impl Drop for Pipeline {
+    fn drop(&mut self) {
+        let mut totals = self.totals.get();
+        totals -= self.backlog;
+        self.totals.set(totals);
+    }
+}
+
+/// Totals over queued requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Backlog {
+    /// Requests with a positive xid, which are those that ZooKeeper counts.
+    pub requests: usize,
+    /// Requests that write.
+    pub writes: usize,
+    /// Reads whose replies take several turns, or are expected to.
+    pub long_reads: usize,
+    /// Queues that are not empty.
+    pub queues: usize,
+    /// The memory that the requests use, in bytes.
+    pub held_bytes: usize,
+    /// Bytes of large requests.
+    pub large_bytes: usize,
+}
+
+impl AddAssign for Backlog {
+    #[inline]
+    fn add_assign(&mut self, other: Backlog) {
+        self.requests += other.requests;
+        self.writes += other.writes;
+        self.long_reads += other.long_reads;
+        self.queues += other.queues;
+        self.held_bytes += other.held_bytes;
+        self.large_bytes += other.large_bytes;
+    }
+}
+
+impl SubAssign for Backlog {
+    #[inline]
+    fn sub_assign(&mut self, other: Backlog) {
+        self.requests -= other.requests;
+        self.writes -= other.writes;
+        self.long_reads -= other.long_reads;
+        self.queues -= other.queues;
+        self.held_bytes -= other.held_bytes;
+        self.large_bytes -= other.large_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests;

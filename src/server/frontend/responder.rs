@@ -1,0 +1,259 @@
+//! Answers the requests of one connection, in the order that its pipeline allows.
+//!
+//! Invariant: a reply carries the last zxid applied here when it is built. The exceptions are 0 for a rejection before
+//! the pipeline, and -1 for an unknown operation. If the error code is not 0, nothing follows the header. Every earlier
+//! request of a connection is answered before one of its writes is applied, or the connection gets no further reply.
+
+pub mod long;
+pub mod stats;
+
+use ids::Zxid;
+use metrics::{Counter, Metrics};
+use net::buffer::ReplyFrame;
+use proto::jute::Record as _;
+use proto::opcode::OpCode;
+use proto::record::{ReplyHeader, SaslResponse};
+use runtime::clock::Now;
+use runtime::work;
+use tree::acl::Identity;
+use tree::apply::OpResult;
+use tree::code::Code;
+use tree::watch::Watches;
+
+use super::connection::budget::MemoryBudget;
+use super::connection::client_link::ClientLink;
+use super::connection::{Conn, op_letters};
+use super::context::Context;
+use super::output::Output;
+use super::pipeline::{Answer, LongReply, RequestContext, Turn};
+use super::read::listing::PendingListing;
+use super::read::multi_read::PendingMultiRead;
+use super::read::{Reading, TreeView, Unanswered};
+use super::reply::encode_result;
+use super::watching::watcher;
+use crate::mailbox::messages::{Committed, ReplyTo};
+use long::LongReplies;
+use stats::ReplyStats;
+
+/// The length of a reply's header.
+const REPLY_HEADER_LEN: usize = 16;
+
+/// The handler of one connection's replies.
+pub struct Responder<'a> {
+    pub conn: &'a mut Conn,
+    pub context: &'a Context,
+    pub budget: &'a mut MemoryBudget,
+    pub output: &'a mut Output,
+    pub long_replies: &'a mut LongReplies,
+    pub stats: &'a mut ReplyStats,
+    pub watches: &'a mut Watches,
+    pub metrics: &'a mut Metrics,
+    pub now: Now,
+}
+
+impl Responder<'_> {
+    /// Adds a request to the pipeline that waits for the replica, and returns where the replica must reply.
+    #[inline]
+    pub fn submit(&mut self, request: RequestContext, body_len: usize) -> ReplyTo {
+        let request_id = self.conn.pipeline.submit(request, body_len, self.context.settings.is_large(body_len));
+        ReplyTo { origin: self.context.origin(self.conn.id), request_id }
+    }
+
+    /// Rejects a new request in its turn.
+    pub fn refuse_in_turn(&mut self, request: RequestContext, code: Code) {
+        self.conn.pipeline.push(request, Answer::Refusal(code));
+        self.answer_ready();
+    }
+
+    /// Answers the oldest requests until one still has to wait.
+    pub fn answer_ready(&mut self) {
+        while let Some((turn, answer)) = self.conn.pipeline.next() {
+            self.conn.resume.notify();
+            work::charge(1);
+            match (answer, turn.op) {
+                (Answer::Read { body, identities, .. }, _) => self.answer_read(turn, &body, &identities),
+                (Answer::Record(record), _) => {
+                    self.reply(turn, self.context.zxid(), |frame| frame.writer().raw(&record))
+                }
+                (Answer::Refusal(code @ Code::Unimplemented), None) => self.reply_last(turn, -1, code),
+                (Answer::Refusal(code @ Code::SessionClosedRequireSaslAuth), _) => self.reply_last(turn, 0, code),
+                (Answer::Refusal(code), Some(OpCode::CloseSession)) => self.reply_last(turn, self.context.zxid(), code),
+                (Answer::Refusal(code), _) => self.reply_code(turn, self.context.zxid(), code.to_i32()),
+            }
+        }
+        // Send what the socket accepts now. The reader may be waiting for bytes, so it would not notice `Phase::Finished`.
+        if self.conn.pipeline.has_ended() && !self.conn.link.is_closed() {
+            self.output.flush(self.conn, self.budget);
+            self.conn.close();
+        }
+    }
+
+    /// Answers one read from the tree. A long one is only begun.
+    pub fn answer_read(&mut self, turn: Turn, body: &[u8], identities: &[Identity]) {
+        self.stats.slow.on_read(*turn, body, self.conn.session, self.context, self.now);
+        let Responder { conn: Conn { id, link, session, is_pinned, .. }, context, watches, metrics, .. } = self;
+        let (tree, traffic) = (context.tree.borrow(), &mut metrics.namespaces);
+        let view = TreeView { tree: &tree, schemes: &context.settings.schemes, identities };
+        let mut reading = Reading { view, watches, watcher: watcher(*id), session: *session, is_pinned, traffic };
+        let (op, zxid) = (turn.op.expect("a read has a known operation"), tree.last_zxid().to_wire());
+        let encoded = encode_reply(&**link, turn.xid, zxid, |frame| reading.answer(op, body, frame));
+        drop(tree);
+        match encoded {
+            Ok(len) => self.end_turn(turn, zxid, len),
+            Err(Unanswered::Refused(code)) => self.reply_code(turn, zxid, code.to_i32()),
+            Err(Unanswered::ManyChildren(path)) => {
+                let listing = PendingListing::new(&mut self.context.tree.borrow_mut(), path, op);
+                self.begin_long_reply(turn, LongReply::Listing(Box::new(listing)));
+            }
+            Err(Unanswered::ManyReads(recorded)) => {
+                let reads = PendingMultiRead::new(body, identities, Zxid::from_wire(zxid), recorded);
+                self.begin_long_reply(turn, LongReply::MultiRead(Box::new(reads)));
+            }
+        }
+    }
+
+    /// Answers the requests that precede the connection's first write, which is about to be applied.
+    ///
+    /// A sync is among them if a leader failed before it answered the sync. The write was ordered after the sync arrived,
+    /// so the tree already has everything that the sync must see.
+    #[inline]
+    pub fn answer_before_write(&mut self) {
+        loop {
+            if let Some(id) = self.conn.pipeline.first_sync() {
+                self.on_synced(id);
+            } else if self.conn.pipeline.long_reply().is_some() && !self.conn.link.is_closed() {
+                self.complete_long_reply();
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Answers a write that has just been applied, and the requests that waited for it.
+    pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
+        if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
+            self.conn.resume.notify();
+            self.stats.slow.on_write(*turn, committed, self.context, self.now);
+            let (op, zxid) = (turn.op, self.context.zxid());
+            match result.header_code() {
+                0 => self.reply(turn, zxid, |frame| encode_result(result, &mut frame.writer())),
+                code => self.reply_code(turn, zxid, code),
+            }
+            if op == Some(OpCode::CloseSession) {
+                self.conn.finish();
+            }
+        } else {
+            self.conn.stop_reading();
+        }
+        self.answer_ready();
+    }
+
+    pub fn on_synced(&mut self, request_id: u32) {
+        self.conn.pipeline.on_synced(request_id);
+        self.answer_ready();
+    }
+
+    /// Handles the result of a request that got no zxid. Without an `answer`, the connection closes after the earlier replies.
+    pub fn on_result(&mut self, request_id: u32, answer: Option<Answer>) {
+        let (is_dropped, is_disk_full) = (answer.is_none(), matches!(answer, Some(Answer::Refusal(Code::SystemError))));
+        let Some(request) = self.conn.pipeline.resolve(request_id, answer) else { return };
+        if is_dropped {
+            self.conn.stop_reading();
+        } else if request.op == Some(OpCode::CreateSession) {
+            // A handshake has no error reply.
+            tracing::warn!(peer = %self.conn.peer(), "cannot create a session: the log's disk is full");
+            return self.conn.close();
+        } else if is_disk_full && request.op != Some(OpCode::CloseSession) {
+            self.metrics.count(Counter::WritesRefusedNoSpace, 1);
+        }
+        self.answer_ready();
+    }
+
+    /// Replies with only a header.
+    pub fn reply_code(&mut self, turn: Turn, zxid: i64, code: i32) {
+        let request = self.conn.pipeline.end(turn);
+        self.send_header(request, zxid, code);
+    }
+
+    /// Sends a last reply and ends the connection. Later requests are not read.
+    pub fn reply_last(&mut self, turn: Turn, zxid: i64, code: Code) {
+        self.reply_code(turn, zxid, code.to_i32());
+        self.conn.finish();
+    }
+
+    /// Replies to a handshake, which has no header.
+    pub fn reply_to_handshake(&mut self, turn: Turn, response: &[u8]) {
+        let mut outbox = self.conn.link.outbox();
+        let mut frame = outbox.frame();
+        frame.writer().raw(response);
+        let len = frame.finish();
+        drop(outbox);
+        self.end_turn(turn, self.context.zxid(), len);
+    }
+
+    /// Replies to an auth or SASL packet. As in ZooKeeper, these bypass the pipeline.
+    pub fn reply_to_auth(&mut self, request: RequestContext, code: Code, token: Option<&[u8]>) {
+        let header = ReplyHeader { xid: request.xid, zxid: 0, err: code.to_i32() };
+        match request.op {
+            Some(OpCode::Auth) if code != Code::Ok => return self.send_header(request, 0, header.err),
+            Some(OpCode::Auth) => _ = self.conn.link.outbox().reply_header(header),
+            Some(OpCode::Sasl) => _ = self.conn.link.outbox().reply(header, &SaslResponse { token }),
+            op => unreachable!("{op:?} is answered in order"),
+        }
+        self.metrics.packets_sent += 1;
+        self.conn.stats.sent += 1;
+        self.output.on_reply(self.conn.id);
+    }
+
+    /// Sends the output of a four-letter command, and ends the connection.
+    pub fn reply_with_text(&mut self, text: &str) {
+        assert!(self.conn.pipeline.is_empty(), "a command is its connection's only request");
+        self.metrics.packets_sent += 1;
+        self.conn.link.outbox().raw(text.as_bytes());
+        self.output.on_reply(self.conn.id);
+        self.conn.finish();
+    }
+
+    /// Replies with the record that `build` writes after the header.
+    #[inline]
+    fn reply(&mut self, turn: Turn, zxid: i64, build: impl FnOnce(&mut ReplyFrame<'_>)) {
+        let build = |frame: &mut ReplyFrame<'_>| {
+            build(frame);
+            Ok::<_, Code>(())
+        };
+        match encode_reply(&*self.conn.link, turn.xid, zxid, build) {
+            Ok(len) => self.end_turn(turn, zxid, len),
+            Err(code) => self.reply_code(turn, zxid, code.to_i32()),
+        }
+    }
+
+    #[inline]
+    fn end_turn(&mut self, turn: Turn, zxid: i64, len: usize) {
+        let request = self.conn.pipeline.end(turn);
+        self.on_replied(request, zxid, len);
+    }
+
+    fn send_header(&mut self, request: RequestContext, zxid: i64, err: i32) {
+        self.conn.link.outbox().reply_header(ReplyHeader { xid: request.xid, zxid, err });
+        self.on_replied(request, zxid, REPLY_HEADER_LEN);
+        // `cons` does not report a rejected write, because in ZooKeeper it has become an error transaction by then.
+        if request.op.is_some_and(OpCode::is_write) {
+            self.conn.stats.last_op = op_letters(None);
+        }
+    }
+}
+
+/// Appends a successful reply to the outbox, and returns its length. If `build` fails, nothing is appended.
+#[inline]
+fn encode_reply<E: From<Code>>(
+    link: &dyn ClientLink,
+    xid: i32,
+    zxid: i64,
+    build: impl FnOnce(&mut ReplyFrame<'_>) -> Result<(), E>,
+) -> Result<usize, E> {
+    let mut outbox = link.outbox();
+    let mut frame = outbox.frame();
+    ReplyHeader { xid, zxid, err: 0 }.encode(&mut frame.writer());
+    build(&mut frame)?;
+    frame.try_finish().map_err(|_too_large| Code::MarshallingError.into())
+}
