@@ -159,7 +159,7 @@ pub fn system_python() -> Command {
 /// Returns the command for a tool that checks the admin page's script. It runs in that script's directory.
 pub fn web_tool(name: &str) -> Command {
     let mut command = Command::new(installed(directory().join("web/node_modules/.bin").join(name)));
-    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/server/admin/page"));
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../src/admin/page"));
     command
 }
 

@@ -15,7 +15,6 @@ mod member;
 mod roles;
 mod saturation;
 mod shutdown;
-mod status;
 pub mod turn;
 pub mod wiring;
 
@@ -26,8 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ::status::command::FourLetterCommand;
-use ::status::status_report::StatusReport;
 use config::{Config, LogStrategy};
 use data_dir::host::Host;
 use data_dir::member_list;
@@ -41,10 +38,13 @@ use process::error::RunError;
 use process::reload::Reloads;
 use process::shared::Shared;
 use process::signals::Stop;
+use runtime::clock::Now;
 use runtime::notify::Notify;
 use runtime::request_channel::RequestChannel;
 use runtime::{Task, work};
 use security::certificates::Certificates;
+use status::command::FourLetterCommand;
+use status::status_report::StatusReport;
 use storage::{Disk, Wait};
 use tree::code::Code;
 use tuning::{Plan, Role};
@@ -251,5 +251,30 @@ impl<H: Host> ExecutorState<H> {
     fn start_link(&self, ends: LinkEnds, heartbeat: HeartbeatEnds) -> Rc<Links> {
         let settings = self.context.link.clone().expect("an executor with the link role has link settings");
         Links::new(settings, ends, self.context.stop.clone()).start_quorum_port(heartbeat)
+    }
+
+    /// Spawns the task that answers thread dump requests for this executor's roles.
+    fn serve_thread_dumps(&self, entry: DumpEntry) {
+        let roles = self.roles.clone();
+        let log = self.log.as_ref().map(|role| Rc::clone(&role.log));
+        let links = self.links.clone();
+        let describe = move || {
+            let mut parts = Vec::new();
+            if let Some(roles) = &roles {
+                parts
+                    .extend(roles.has_frontend().then(|| format!("serve: {}", roles.frontend().describe(Now::read()))));
+                parts.extend(roles.has_replica().then(|| format!("replica: {}", roles.replica().status_line())));
+            }
+            if let Some(log) = log.as_ref().map(|log| log.log()) {
+                parts.push(format!(
+                    "log: {} bytes awaiting sync, durable up to 0x{:x}",
+                    log.pending(),
+                    log.durable_seq()
+                ));
+            }
+            parts.extend(links.as_ref().map(|links| format!("link: {} connections to members", links.connections())));
+            parts.join("; ")
+        };
+        runtime::spawn(entry.answer(describe)).detach();
     }
 }

@@ -6,6 +6,7 @@ mod crates;
 mod cycles;
 mod docs;
 mod functions;
+mod owners;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -103,18 +104,21 @@ fn no_file_has_a_catch_all_name() {
 #[test]
 fn simulated_code_reads_clocks_only_through_the_runtime() {
     let direct = ["Instant::now", ".elapsed()", "SystemTime::now", "thread::sleep", "thread::spawn", "thread::Builder"];
-    let not_simulated = [
-        "src/server/admin",
-        "src/server/process",
-        "src/server/security",
-        "src/server/log/recovery/read_ahead",
-        "src/proxy/http",
-        "src/proxy/port_check",
-        "src/proxy/service",
+    let simulated = [
+        "net/",
+        "src/data_dir/",
+        "src/metrics/",
+        "src/process/shared",
+        "src/proxy/",
+        "src/recover/",
+        "src/server/",
+        "src/status/",
     ];
+    let not_simulated =
+        ["src/data_dir/recovery/read_ahead", "src/proxy/http", "src/proxy/port_check", "src/proxy/service"];
     let mut problems = Vec::new();
     for (path, text) in rust() {
-        let is_simulated = ["net/", "src/server/", "src/proxy/"].iter().any(|start| path.starts_with(start));
+        let is_simulated = simulated.iter().any(|start| path.starts_with(start));
         if !is_simulated || path.contains("tests") || not_simulated.iter().any(|start| path.starts_with(start)) {
             continue;
         }

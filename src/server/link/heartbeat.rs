@@ -59,10 +59,10 @@ impl Links {
     /// Starts the heartbeat thread's part of the link role.
     fn start_election_port(mut self) -> Rc<Links> {
         self.ports.get_mut().retain(|port| port.member_port == MemberPort::Election);
-        self.next_accepted.set(ELECTION_ACCEPTED_FIRST);
+        self.counts.next_accepted.set(ELECTION_ACCEPTED_FIRST);
         let links = Rc::new(self);
         links.spawn_mailbox_tasks();
-        runtime::spawn(Rc::clone(&links).refresh_names()).detach();
+        runtime::spawn(Rc::clone(&links.peers).refresh_names()).detach();
         links
     }
 

@@ -24,30 +24,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future;
 use net::buffer::{Blocks, Pool, ReceiveBuffer};
-use net::conn::{Connection, ConnectionOptions, Flushed, Handshakes};
-use net::dns::Resolver;
+use net::conn::{Connection, ConnectionOptions, Flushed};
 use net::listener::Accepted;
-use output::log_throttle::LogThrottle;
 use process::signals::Stop;
-use runtime::blocking::ThreadPool;
 use runtime::notify::Notify;
 use runtime::sleep;
 
 use super::dial::{DialTarget, dial, with_handshake_timeout};
+use super::login::MemberCredentials;
 use super::messages::{FromLink, Heartbeat, LinkEnds, MemberPort, SocketId, ToLink};
+use super::peers::Peers;
 use super::ports::Port;
 use super::socket::{READ_GRACE, ReadOutcome, Socket};
 use super::{LinkError, LinkSettings};
 use crate::mailbox::{Inlet, Outlet};
 
-/// Concurrent calls to Kerberos. A call can hang long after its caller has timed out.
-const KERBEROS_CALLS_MAX: usize = 32;
 /// How long queued bytes may take to be sent after the replica closes a connection.
 pub const FINISH_MAX: Duration = Duration::from_secs(1);
-
-/// The shortest and the longest pause between background lookups of the members' hosts.
-const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(1);
-const REFRESH_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The link role.
 pub struct Links {
@@ -60,14 +53,13 @@ pub struct Links {
     pub(super) heartbeat: RefCell<Option<Rc<Heartbeat>>>,
     /// Notified when `heartbeat` is set.
     pub(super) has_heartbeat: Notify,
-    /// Notified when the addresses of the members may have changed.
-    pub(super) names_outdated: Notify,
     /// Notified when the mailbox to the replica has room again.
     mailbox_room: Rc<Notify>,
     /// Passes `mailbox_room` on to the task that relays the heartbeat thread's messages.
     pub(super) relay_room: Notify,
     pub(super) stop: Stop,
-    pub(super) names: Resolver,
+    pub(super) peers: Rc<Peers>,
+    pub(super) counts: Counts,
     pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
     sockets: RefCell<BTreeMap<SocketId, SocketState>>,
@@ -75,25 +67,6 @@ pub struct Links {
     unsent: RefCell<Vec<Rc<Socket>>>,
     /// Notified when a replica on this executor has queued bytes.
     flush_wanted: Notify,
-    /// The number of the next incoming connection.
-    pub(super) next_accepted: Cell<u64>,
-    /// Incoming connections that still hold a file descriptor.
-    incoming: Cell<usize>,
-    /// Whether the warning about too many connections has been logged.
-    has_logged_limit: Cell<bool>,
-    /// Runs TLS handshakes.
-    pub(super) handshakes: Handshakes,
-    /// The hosts of the current members.
-    pub(super) hosts: RefCell<Box<[Box<str>]>>,
-    /// Calls that obtain our Kerberos tickets. Limited separately, so that a hung KDC does not block the verification
-    /// of peers.
-    pub(super) ticket_requests: ThreadPool,
-    /// Calls that verify the Kerberos tickets of peers.
-    pub(super) ticket_checks: ThreadPool,
-    /// Throttles the logging of failed logins.
-    pub(super) failed_logins: RefCell<LogThrottle>,
-    /// All connections that still hold a file descriptor.
-    alive: Cell<usize>,
     /// The ports and addresses currently listened on.
     pub(super) listening: RefCell<Vec<(MemberPort, SocketAddr)>>,
     /// The ports that this `Links` owns.
@@ -101,6 +74,19 @@ pub struct Links {
     pub(super) is_ended: Cell<bool>,
     /// Notified when the replica has sent `End`.
     pub ended: Rc<Notify>,
+}
+
+/// Counts the connections.
+#[derive(Default)]
+pub(super) struct Counts {
+    /// The number of the next incoming connection.
+    pub(super) next_accepted: Cell<u64>,
+    /// Incoming connections that still hold a file descriptor.
+    incoming: Cell<usize>,
+    /// Whether the warning about too many connections has been logged.
+    has_logged_limit: Cell<bool>,
+    /// All connections that still hold a file descriptor.
+    alive: Cell<usize>,
 }
 
 enum SocketState {
@@ -129,33 +115,25 @@ impl Links {
     /// server through `stop`.
     pub fn new(settings: LinkSettings, ends: LinkEnds, stop: Stop) -> Links {
         let LinkEnds { from_replica, to_replica, mailbox_room } = ends;
+        let pool = Pool::new();
         Links {
+            peers: Rc::new(Peers::new(settings.clone(), Rc::clone(&pool))),
+            counts: Counts::default(),
             ports: RefCell::new(Port::all(&settings)),
-            names: Resolver::new(settings.names.clone()),
             settings,
             from_replica,
             to_replica,
             to_elections: None,
             heartbeat: RefCell::default(),
             has_heartbeat: Notify::default(),
-            names_outdated: Notify::default(),
             mailbox_room,
             relay_room: Notify::default(),
             stop,
-            pool: Pool::new(),
+            pool,
             blocks: Blocks::new(),
             sockets: RefCell::default(),
             unsent: RefCell::default(),
             flush_wanted: Notify::default(),
-            next_accepted: Cell::new(0),
-            incoming: Cell::new(0),
-            has_logged_limit: Cell::new(false),
-            handshakes: Handshakes::default(),
-            hosts: RefCell::default(),
-            ticket_requests: ThreadPool::parallel("tickets", KERBEROS_CALLS_MAX),
-            ticket_checks: ThreadPool::parallel("tickets", KERBEROS_CALLS_MAX),
-            failed_logins: RefCell::new(LogThrottle::of_members()),
-            alive: Cell::new(0),
             listening: RefCell::default(),
             is_ended: Cell::new(false),
             ended: Rc::default(),
@@ -164,7 +142,7 @@ impl Links {
 
     /// Spawns the background tasks: resuming reads after backpressure, renewing tickets, and sending for the replica.
     pub fn spawn(self: &Rc<Self>) {
-        runtime::spawn(Rc::clone(self).renew_tickets()).detach();
+        runtime::spawn(Rc::clone(&self.peers).renew_tickets()).detach();
         self.spawn_mailbox_tasks();
     }
 
@@ -179,7 +157,7 @@ impl Links {
 
     /// Returns the number of connections to other members.
     pub fn connections(&self) -> usize {
-        self.alive.get()
+        self.counts.alive.get()
     }
 
     /// Returns the ports and addresses currently listened on.
@@ -189,7 +167,7 @@ impl Links {
 
     /// Whether no connection is left.
     pub fn has_no_connections(&self) -> bool {
-        self.alive.get() == 0
+        self.counts.alive.get() == 0
     }
 
     /// Receives the messages of a replica on another executor.
@@ -223,19 +201,6 @@ impl Links {
         loop {
             self.flush_wanted.wait().await;
             self.flush_unsent();
-        }
-    }
-
-    /// Keeps the last known addresses of the members current.
-    pub(super) async fn refresh_names(self: Rc<Self>) {
-        loop {
-            let names = self.hosts.borrow().iter().filter(|host| self.names.refresh(host)).count();
-            if names == 0 {
-                self.names_outdated.wait().await;
-            } else {
-                sleep(REFRESH_PAUSE_MIN).await;
-                future::or(self.names_outdated.wait(), sleep(REFRESH_PAUSE_MAX)).await;
-            }
         }
     }
 
@@ -291,8 +256,8 @@ impl Links {
                 },
                 ToLink::Close { socket, finish } => self.close(socket, finish),
                 ToLink::Hosts(ref hosts) => {
-                    self.hosts.replace(hosts.clone());
-                    self.names_outdated.notify();
+                    self.peers.hosts.replace(hosts.clone());
+                    self.peers.names_outdated.notify();
                     self.forward(message);
                 }
                 ToLink::End => {
@@ -325,7 +290,7 @@ impl Links {
         runtime::spawn(async move {
             let connect = async {
                 // Get the ticket before connecting, so that the peer does not have to wait for our KDC.
-                let proof = match links.credentials(&call.host).await {
+                let proof = match links.peers.credentials(&call.host).await {
                     Ok(proof) => proof,
                     Err(reason) => return links.failed(id, reason),
                 };
@@ -342,9 +307,39 @@ impl Links {
 
     /// Connects, and performs the TLS handshake if TLS is enabled.
     async fn connect(&self, call: &DialTarget) -> Result<Connection, LinkError> {
-        let connection = dial(call, &self.names, self.options(), &self.pool).await?;
-        with_handshake_timeout(self.secure_dialled(&connection, &call.host)).await?;
+        let connection = dial(call, &self.peers.names, self.options(), &self.pool).await?;
+        with_handshake_timeout(self.peers.secure_dialled(&connection, &call.host)).await?;
         Ok(connection)
+    }
+
+    /// Authenticates on an outgoing connection, then hands it to the replica.
+    async fn log_in(
+        self: &Rc<Self>,
+        id: SocketId,
+        member_port: MemberPort,
+        connection: Connection,
+        dialling: &Dialling,
+        proof: MemberCredentials<'_>,
+    ) {
+        let is_election = member_port == MemberPort::Election;
+        let proven = with_handshake_timeout(async {
+            if is_election {
+                let introduction = self.wait_for_first_bytes(id, dialling).await;
+                connection.outbox().raw_shared(introduction);
+            }
+            self.peers.log_in(&connection, &self.blocks, proof).await
+        });
+        match proven.await {
+            Ok(received) => self.on_established(id, connection, received, !is_election),
+            Err(reason) => {
+                // The replica already saw `Opened` for this connection, so it will not log the failure.
+                let peer = connection.peer_addr();
+                if is_election && self.peers.should_log(peer, &reason) {
+                    tracing::warn!("cannot log in to the election port of {peer}: {reason}; trying again");
+                }
+                self.failed(id, reason);
+            }
+        }
     }
 
     pub(super) fn options(&self) -> ConnectionOptions {
@@ -407,18 +402,18 @@ impl Links {
     pub(super) fn on_accepted(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
         let Ok(connection) = accepted.bind(&self.pool) else { return };
         let from = connection.peer_addr();
-        if self.incoming.get() >= self.settings.accepted_max {
-            if !self.has_logged_limit.replace(true) {
-                let connections = self.incoming.get();
+        if self.counts.incoming.get() >= self.settings.accepted_max {
+            if !self.counts.has_logged_limit.replace(true) {
+                let connections = self.counts.incoming.get();
                 tracing::warn!(%from, connections, "too many incoming connections on the member ports: closing new ones");
             }
             return;
         }
-        self.has_logged_limit.set(false);
+        self.counts.has_logged_limit.set(false);
         // A member that has just started may have a new address.
-        self.names_outdated.notify();
+        self.peers.names_outdated.notify();
         if self.settings.login.is_some() || self.settings.tls.is_some() {
-            self.incoming.set(self.incoming.get() + 1);
+            self.counts.incoming.set(self.counts.incoming.get() + 1);
             runtime::spawn(Rc::clone(self).admit(member_port, connection)).detach();
             return;
         }
@@ -430,25 +425,25 @@ impl Links {
 
     /// Returns the id for the next incoming connection.
     pub(super) fn accepted_id(&self) -> SocketId {
-        SocketId::accepted(self.next_accepted.replace(self.next_accepted.get() + 1))
+        SocketId::accepted(self.counts.next_accepted.replace(self.counts.next_accepted.get() + 1))
     }
 
     /// Releases the slot of an incoming connection whose handshake has ended.
     pub(super) fn release_incoming_slot(&self) {
-        self.incoming.set(self.incoming.get() - 1);
+        self.counts.incoming.set(self.counts.incoming.get() - 1);
     }
 
     pub(super) fn start(self: &Rc<Self>, id: SocketId, connection: Connection, is_accepted: bool) -> Rc<Socket> {
         let socket = Rc::new(Socket::new(id, connection));
         self.sockets.borrow_mut().insert(id, SocketState::Open(Rc::clone(&socket)));
-        self.alive.set(self.alive.get() + 1);
-        self.incoming.set(self.incoming.get() + usize::from(is_accepted));
+        self.counts.alive.set(self.counts.alive.get() + 1);
+        self.counts.incoming.set(self.counts.incoming.get() + usize::from(is_accepted));
         let (links, served) = (Rc::clone(self), Rc::clone(&socket));
         runtime::spawn(async move {
             links.serve(&served).await;
             drop(served);
-            links.alive.set(links.alive.get() - 1);
-            links.incoming.set(links.incoming.get() - usize::from(is_accepted));
+            links.counts.alive.set(links.counts.alive.get() - 1);
+            links.counts.incoming.set(links.counts.incoming.get() - usize::from(is_accepted));
         })
         .detach();
         socket

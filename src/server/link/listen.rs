@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
+use net::conn::Connection;
 use net::listener::{ListenAddress, ListenOptions, Listener};
 use process::port;
 use process::signals::StopReason;
@@ -24,8 +25,9 @@ use runtime::sleep;
 use zab::config::MemberAddress;
 
 use super::Endpoint;
+use super::dial::with_handshake_timeout;
 use super::links::Links;
-use super::messages::MemberPort;
+use super::messages::{FromLink, MemberPort};
 use super::ports::Port;
 
 /// The first retry delay, which doubles up to the maximum.
@@ -72,6 +74,28 @@ impl Links {
                 port.close();
                 port.open(self, None);
             }
+        }
+    }
+
+    /// Runs TLS and authentication on an incoming connection, and hands it to the replica if they succeed.
+    pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection) {
+        let from = connection.peer_addr();
+        let admitted = with_handshake_timeout(self.peers.admit(member_port, &connection, &self.blocks)).await;
+        self.release_incoming_slot();
+        if self.is_ended.get() {
+            return; // The replica has stopped.
+        }
+        match admitted {
+            Ok(received) => {
+                let id = self.accepted_id();
+                self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
+                let socket = self.start(id, connection, true);
+                self.forward_received(&socket, received);
+            }
+            Err(reason) if self.peers.should_log(from, &reason) => {
+                tracing::warn!(%from, "rejected a connection on a member port: {reason}")
+            }
+            Err(_) => {}
         }
     }
 }
@@ -138,7 +162,7 @@ async fn accept(
 /// Resolves the endpoint. Uses the host's first address, because peers will pick that one too.
 async fn address(links: &Links, at: &Endpoint) -> io::Result<ListenAddress> {
     let Some(host) = &at.host else { return Ok(ListenAddress::Any { port: at.port }) };
-    let addresses = links.names.resolve(host, at.port).await;
+    let addresses = links.peers.names.resolve(host, at.port).await;
     Ok(ListenAddress::At(addresses.map_err(io::Error::other)?[0]))
 }
 

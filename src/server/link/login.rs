@@ -10,24 +10,22 @@
 //! incoming connections.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use config::{MemberLogin, MemberLoginMethod, MemberVerifier, Secret};
 use futures_lite::future;
+use net::buffer::Blocks;
 use net::conn::Connection;
 use proto::election::{Initial, split_initial};
-use runtime::{clock, sleep};
+use runtime::sleep;
 use sasl::digest_md5::{self, Exchange, MEMBERS};
 use sasl::gssapi::GssContext;
 use sasl::packet::{self, Split, Status};
 
 use super::LinkError;
-use super::dial::with_handshake_timeout;
-use super::links::{Dialling, Links};
-use super::messages::{FromLink, MemberPort, SocketId};
+use super::messages::MemberPort;
+use super::peers::Peers;
 
 /// If authentication is optional, a peer that is silent for this long is assumed not to authenticate.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -42,7 +40,8 @@ pub(super) enum MemberCredentials<'l> {
 
 /// A connection during authentication, with the bytes received so far.
 pub(super) struct SaslConnection<'c> {
-    pub(super) links: &'c Links,
+    pub(super) peers: &'c Peers,
+    blocks: &'c Blocks,
     connection: &'c Connection,
     received: BytesMut,
 }
@@ -57,7 +56,7 @@ pub(super) enum SaslInput {
 impl SaslConnection<'_> {
     /// Waits for more bytes. Returns `false` at the end of the connection.
     async fn receive(&mut self) -> Result<bool, LinkError> {
-        let bytes = self.connection.receive_bytes(&self.links.blocks, PIECE_LEN_MAX).await;
+        let bytes = self.connection.receive_bytes(self.blocks, PIECE_LEN_MAX).await;
         let bytes = bytes?;
         self.received.extend_from_slice(&bytes);
         Ok(!bytes.is_empty())
@@ -163,7 +162,7 @@ impl SaslConnection<'_> {
     }
 }
 
-impl Links {
+impl Peers {
     /// Returns our credentials for the member at `host`, or `None` if this member does not authenticate.
     pub(super) async fn credentials(&self, host: &str) -> Result<Option<MemberCredentials<'_>>, LinkError> {
         match self.settings.login.as_ref().and_then(|login| login.own.as_ref()) {
@@ -175,79 +174,34 @@ impl Links {
         }
     }
 
-    /// Authenticates on an outgoing connection, then hands it to the replica.
+    /// Authenticates on an outgoing connection. Returns the bytes that have arrived after the login.
     pub(super) async fn log_in(
-        self: &Rc<Self>,
-        id: SocketId,
-        member_port: MemberPort,
-        connection: Connection,
-        dialling: &Dialling,
-        proof: MemberCredentials<'_>,
-    ) {
-        let is_election = member_port == MemberPort::Election;
-        let mut talk = SaslConnection { links: self, connection: &connection, received: BytesMut::new() };
-        let proven = with_handshake_timeout(async {
-            if is_election {
-                let introduction = self.wait_for_first_bytes(id, dialling).await;
-                talk.connection.outbox().raw_shared(introduction);
-            }
-            match proof {
-                MemberCredentials::Password(user, password) => talk.log_in_with_password(user, password).await,
-                MemberCredentials::Ticket(introduction) => talk.log_in_with_ticket(introduction).await,
-            }
-        });
-        match proven.await {
-            Ok(()) => {
-                let received = talk.received.freeze();
-                self.on_established(id, connection, received, !is_election);
-            }
-            Err(reason) => {
-                // The replica already saw `Opened` for this connection, so it will not log the failure.
-                let peer = connection.peer_addr();
-                if is_election && self.should_log(peer, &reason.to_string()) {
-                    tracing::warn!("cannot log in to the election port of {peer}: {reason}; trying again");
-                }
-                self.failed(id, reason);
-            }
+        &self,
+        connection: &Connection,
+        blocks: &Blocks,
+        credentials: MemberCredentials<'_>,
+    ) -> Result<Bytes, LinkError> {
+        let mut sasl = SaslConnection { peers: self, blocks, connection, received: BytesMut::new() };
+        match credentials {
+            MemberCredentials::Password(user, password) => sasl.log_in_with_password(user, password).await?,
+            MemberCredentials::Ticket(context) => sasl.log_in_with_ticket(context).await?,
         }
+        Ok(sasl.received.freeze())
     }
 
-    /// Whether this failure should be logged, because it was not logged recently.
-    fn should_log(&self, peer: SocketAddr, reason: &str) -> bool {
-        self.failed_logins.borrow_mut().on_failed(&peer.ip().to_string(), reason, clock::monotonic())
-    }
-
-    /// Runs TLS and authentication on an incoming connection, and hands it to the replica if they succeed.
-    pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection) {
-        let from = connection.peer_addr();
-        let mut talk = SaslConnection { links: &self, connection: &connection, received: BytesMut::new() };
-        let admitted = with_handshake_timeout(async {
-            talk.received.extend(self.secure_accepted(&connection).await?);
-            let Some(login) = &self.settings.login else { return Ok(talk.received.split().freeze()) };
-            let mut begun = match member_port {
-                MemberPort::Election => talk.initial_message().await?,
-                MemberPort::Quorum => BytesMut::new(),
-            };
-            talk.authenticate_peer(login).await?;
-            begun.unsplit(std::mem::take(&mut talk.received));
-            Ok(begun.freeze())
-        });
-        let admitted = admitted.await;
-        self.release_incoming_slot();
-        if self.is_ended.get() {
-            return; // The replica has stopped.
-        }
-        match admitted {
-            Ok(received) => {
-                let id = self.accepted_id();
-                self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
-                let socket = self.start(id, connection, true);
-                self.forward_received(&socket, received);
-            }
-            Err(reason) if self.should_log(from, &reason.to_string()) => {
-                tracing::warn!(%from, "rejected a connection on a member port: {reason}")
-            }
-            Err(_) => {}
-        }
+    /// Runs TLS and authentication on an incoming connection. Returns the bytes that have arrived for the replica.
+    pub(super) async fn admit(
+        &self,
+        port: MemberPort,
+        connection: &Connection,
+        blocks: &Blocks,
+    ) -> Result<Bytes, LinkError> {
+        let received = self.secure_accepted(connection).await?;
+        let Some(login) = &self.settings.login else { return Ok(received) };
+        let mut sasl = SaslConnection { peers: self, blocks, connection, received: received.into() };
+        let mut begun = if port == MemberPort::Election { sasl.initial_message().await? } else { BytesMut::new() };
+        sasl.authenticate_peer(login).await?;
+        begun.unsplit(sasl.received);
+        Ok(begun.freeze())
     }
 }

@@ -27,6 +27,7 @@ pub mod links;
 mod listen;
 mod login;
 pub mod messages;
+mod peers;
 mod ports;
 mod socket;
 pub mod stalls;

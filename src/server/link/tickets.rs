@@ -7,58 +7,12 @@
 //! Members may go for days without opening a connection, and then need one when the leader fails. Tickets are renewed
 //! in the background, so that an election does not depend on the KDC.
 
-use std::collections::BTreeSet;
-use std::rc::Rc;
-use std::time::Duration;
-
-use config::{MemberLoginMethod, MemberTicket, TicketVerifier};
-use runtime::{clock, sleep};
+use config::TicketVerifier;
 use sasl::gssapi::{Exchange, GssContext, GssStep, canonical};
 use sasl::packet::Status;
 
 use super::LinkError;
-use super::dial::with_handshake_timeout;
-use super::links::Links;
 use super::login::{SaslConnection, SaslInput};
-
-/// The interval between checks of our tickets. A check takes less than a millisecond unless a ticket has to be renewed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-
-impl Links {
-    /// Keeps a valid ticket for every member, if Kerberos is in use.
-    pub(super) async fn renew_tickets(self: Rc<Self>) {
-        let own = self.settings.login.as_ref().and_then(|login| login.own.as_ref());
-        let Some(MemberLoginMethod::Ticket(ticket)) = own else { return };
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let hosts: BTreeSet<Box<str>> = self.hosts.borrow().iter().cloned().collect();
-            for host in hosts {
-                if let Err(reason) = self.ticket(ticket, &host).await
-                    && self.failed_logins.borrow_mut().on_failed(&host, &reason.to_string(), clock::monotonic())
-                {
-                    tracing::warn!("{host} may be unreachable if the leader fails: {reason}");
-                }
-            }
-        }
-    }
-
-    /// Gets a ticket for the member at `host`.
-    ///
-    /// # Errors
-    /// No ticket could be obtained in time.
-    pub(super) async fn ticket(&self, ticket: &MemberTicket, host: &str) -> Result<GssContext, LinkError> {
-        let (ticket, host) = (ticket.clone(), host.to_owned());
-        let begun = self.ticket_requests.run(move || {
-            let begun = GssContext::begin(&ticket.client, &ticket.service, &host);
-            begun.map_err(|error| error.to_string())
-        });
-        let requested = async { Ok(begun.await.map_err(|error| format!("cannot get a Kerberos ticket: {error}"))??) };
-        with_handshake_timeout(requested).await.map_err(|reason| match reason {
-            LinkError::HandshakeTimedOut => "cannot get a Kerberos ticket: timed out waiting for the KDC".into(),
-            _ => reason,
-        })
-    }
-}
 
 impl SaslConnection<'_> {
     /// Authenticates to the peer with a ticket.
@@ -84,7 +38,7 @@ impl SaslConnection<'_> {
         }
         let mut exchange = Exchange::default();
         loop {
-            let (reader, hosts) = (reader.clone(), self.links.hosts.borrow().clone());
+            let (reader, hosts) = (reader.clone(), self.peers.hosts.borrow().clone());
             let judge = move || {
                 let answer = match exchange.step(&reader.keytab, &token) {
                     Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {
@@ -94,7 +48,7 @@ impl SaslConnection<'_> {
                 };
                 (exchange, answer)
             };
-            let (next, answer) = self.links.ticket_checks.run(judge).await.map_err(|error| error.to_string())?;
+            let (next, answer) = self.peers.ticket_checks.run(judge).await.map_err(|error| error.to_string())?;
             exchange = next;
             match answer? {
                 GssStep::Known(_) => return Ok(()),

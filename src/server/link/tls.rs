@@ -14,7 +14,7 @@ use tls::chain::Purpose;
 use tls::{name, verify};
 
 use super::LinkError;
-use super::links::Links;
+use super::peers::Peers;
 
 /// The TLS configuration for connections between members.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct LinkTls {
     pub certificates: Certificates,
 }
 
-impl Links {
+impl Peers {
     /// Performs the TLS handshake on an outgoing connection to `host`, if TLS is enabled.
     pub(super) async fn secure_dialled(&self, connection: &Connection, host: &str) -> Result<(), LinkError> {
         let Some(tls) = self.settings.tls.as_ref().filter(|tls| tls.rules.dials) else { return Ok(()) };

@@ -87,7 +87,7 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
     let patterns: Vec<String> = all.iter().flat_map(Metric::patterns).collect();
     let known = Regex::new(&format!("^(?:{})$", patterns.join("|"))).expect("names are plain words");
     let unlisted: Vec<&String> = in_mntr.iter().chain(&exported).filter(|name| !known.is_match(name)).collect();
-    assert!(unlisted.is_empty(), "describe these in src/server/metrics/catalog.rs: {unlisted:?}");
+    assert!(unlisted.is_empty(), "describe these in src/metrics/catalog.rs: {unlisted:?}");
 
     for gauge in [catalog::SERVER, catalog::MEMBER, catalog::LEADER, catalog::QUOTA].concat() {
         let pattern =
@@ -128,7 +128,7 @@ fn documented() -> Vec<Metric> {
 }
 
 fn description(name: &str) -> String {
-    catalog::description(name).unwrap_or_else(|| panic!("describe {name} in src/server/metrics/catalog.rs"))
+    catalog::description(name).unwrap_or_else(|| panic!("describe {name} in src/metrics/catalog.rs"))
 }
 
 impl Metric {

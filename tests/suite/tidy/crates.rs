@@ -13,7 +13,7 @@ pub(super) const PURE: [&str; 3] = ["src/ids", "src/tree", "src/zab"];
 const PURE_LIBRARIES: [&str; 4] = ["bytes", "hashbrown", "crc32fast", "thiserror"];
 /// Each crate of the product: its name, its folder, and the crates that it may depend on directly. It may also use `ids`,
 /// `random`, and whatever its dependencies use.
-const PRODUCT: [(&str, &str, &[&str]); 24] = [
+const PRODUCT: [(&str, &str, &[&str]); 32] = [
     ("ids", "src/ids", &[]),
     ("random", "src/random", &[]),
     ("tree", "src/tree", &[]),
@@ -35,9 +35,17 @@ const PRODUCT: [(&str, &str, &[&str]); 24] = [
     ("cli", "src/cli", &["recipe", "tls", "output"]),
     ("load", "src/load", &["client", "net", "output"]),
     ("backup", "src/backup", &["client", "codec", "http_client", "storage", "tuning"]),
-    ("server", "src/server", &["client", "codec", "config", "http_client", "net", "storage"]),
-    ("proxy", "src/proxy", &["client", "net", "output", "tls"]),
-    ("ringkeeper", "src", &["server", "proxy", "cli", "load", "backup"]),
+    ("http_server", "src/http_server", &[]),
+    ("metrics", "src/metrics", &["tree"]),
+    ("status", "src/status", &["config", "metrics", "output", "runtime"]),
+    ("security", "src/security", &["http_client", "status"]),
+    ("process", "src/process", &["security", "storage"]),
+    ("data_dir", "src/data_dir", &["codec", "process"]),
+    ("admin", "src/admin", &["client", "data_dir", "http_server", "net"]),
+    ("server", "src/server", &["admin"]),
+    ("recover", "src/recover", &["server"]),
+    ("proxy", "src/proxy", &["client", "http_server", "net", "output", "tls"]),
+    ("ringkeeper", "src", &["recover", "proxy", "cli", "load", "backup"]),
 ];
 /// The test support library uses no product code, so that it cannot share a bug with it.
 const SUPPORT: &str = "ringkeeper-tests";

@@ -97,8 +97,36 @@ fn file_dependencies(folder: &str, sources: &BTreeMap<String, String>) -> BTreeM
 #[test]
 fn no_files_form_a_dependency_cycle() {
     let sources = rust();
-    let mut arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| file_dependencies(folder, &sources)).collect();
+    let arrows: BTreeMap<_, _> = product_folders().flat_map(|folder| file_dependencies(folder, &sources)).collect();
     assert!(arrows.values().map(BTreeSet::len).sum::<usize>() > 500, "imports are parsed incorrectly");
+    none(in_cycles(arrows));
+}
+
+/// A module may use only the modules of earlier rows. The roles share a row, except that the replica sends the link's messages.
+const SERVER_LAYERS: [&[&str]; 7] = [
+    &["mailbox"],
+    &["monitor"],
+    &["link"],
+    &["frontend", "replica", "log"],
+    &["executor"],
+    &["start"],
+    &["aliases", "lib"],
+];
+
+#[test]
+fn the_servers_modules_depend_on_each_other_in_one_direction() {
+    let module = |path: &str| module_of(path, "src/server").into_iter().next().unwrap_or_else(|| "lib".to_owned());
+    let layer = |name: &str| SERVER_LAYERS.iter().position(|row| row.contains(&name)).expect("the module has a layer");
+    let mut problems = Vec::new();
+    for (path, others) in file_dependencies("src/server", &rust()) {
+        let own = module(&path);
+        let upward = others.iter().map(|other| module(other)).filter(|it| *it != own && layer(it) >= layer(&own));
+        problems.extend(upward.map(|other| format!("{path}: {own} must not use {other}")));
+    }
+    none(problems);
+}
+
+fn in_cycles(mut arrows: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     loop {
         let left: BTreeSet<String> = arrows.keys().cloned().collect();
         let aims: BTreeSet<String> = arrows.values().flatten().cloned().collect();
@@ -108,5 +136,5 @@ fn no_files_form_a_dependency_cycle() {
             break;
         }
     }
-    none(arrows.iter().map(|(path, others)| format!("{path} -> {others:?}: part of a dependency cycle")).collect());
+    arrows.iter().map(|(path, others)| format!("{path} -> {others:?}: part of a dependency cycle")).collect()
 }
