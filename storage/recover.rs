@@ -245,9 +245,9 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
         let error = OpenError::Gap { dir, from_seq, log_after_seq: first.prev_seq };
         return Err(LogScanError::Damage(Damage { index: first.home.index, keep: 0, error }));
     }
-    let map = |(facts, header): (SegmentFile, Header)| match disk.map(&facts.path) {
-        Ok(map) => Ok(MappedSegment { file: facts, header, map }),
-        Err(source) => Err(OpenError::io("map", &facts.path)(source)),
+    let map = |(file, header): (SegmentFile, Header)| match disk.map(&file.path) {
+        Ok(map) => Ok(MappedSegment { file, header, map }),
+        Err(source) => Err(OpenError::io("map", &file.path)(source)),
     };
     let used = used.into_iter().map(map).collect::<Result<_, OpenError>>()?;
     Ok(LogReader { dir, from_seq, lower, used, unused })
@@ -305,7 +305,7 @@ impl<M: DiskMap> LogReader<M> {
         let total = used.iter().map(|used| used.file.len).sum();
         let mut walk = Walk { from_seq, visit, progress, done: 0, reported: 0, total, records: 0 };
         let end = walk.segments(used)?;
-        let after = unused.iter().any(|facts| facts.index == end.header.home.index + 1);
+        let after = unused.iter().any(|file| file.index == end.header.home.index + 1);
         let recovered = conclude(&dir, from_seq, &end, after, walk.records, total)?;
         Ok(LogScan { recovered, segments, end: Some(end) })
     }
@@ -337,16 +337,16 @@ fn conclude(
 
 async fn list_segments<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SegmentFile>, OpenError> {
     let entries = disk.list(dir).await.map_err(OpenError::io("list", dir))?;
-    let mut facts = Vec::new();
+    let mut files = Vec::new();
     for entry in entries {
         let Some(index) = segment::index_of(&entry.name) else { continue };
         let path = join(dir, &entry.name);
         let found = segment::mapped_header(&disk.map(&path).map_err(OpenError::io("map", &path))?);
-        facts.push(SegmentFile { index, path, len: entry.len, header: found });
+        files.push(SegmentFile { index, path, len: entry.len, header: found });
     }
     // Names have a fixed width, but do not rely on the order in which the disk lists them.
-    facts.sort_by_key(|facts| facts.index);
-    Ok(facts)
+    files.sort_by_key(|file| file.index);
+    Ok(files)
 }
 
 /// The segments of a directory, grouped by how recovery treats them.
@@ -361,14 +361,14 @@ struct SegmentGroups {
 
 fn group_segments<D: Disk>(
     disk: &D,
-    mut facts: Vec<SegmentFile>,
+    mut files: Vec<SegmentFile>,
     from_seq: u64,
 ) -> Result<SegmentGroups, LogScanError> {
     let (mut used, mut unused): (Vec<(SegmentFile, Header)>, _) = (Vec::new(), Vec::new());
-    while let Some(candidate) = facts.pop() {
+    while let Some(candidate) = files.pop() {
         if let Some((_, newer)) = used.last() {
             if newer.prev_seq <= from_seq {
-                facts.push(candidate);
+                files.push(candidate);
                 break;
             }
             if candidate.index > newer.prev_index() {
@@ -385,7 +385,7 @@ fn group_segments<D: Disk>(
         return Err(corrupt(first, 0, 0, "the segment header is missing or corrupt"));
     }
     used.reverse();
-    Ok(SegmentGroups { lower: facts, used, unused })
+    Ok(SegmentGroups { lower: files, used, unused })
 }
 
 fn missing_between(candidate: &SegmentFile, newer: &Header) -> Result<(), LogScanError> {
@@ -398,39 +398,39 @@ fn missing_between(candidate: &SegmentFile, newer: &Header) -> Result<(), LogSca
 }
 
 /// Applies the first table to one segment. Returns its header if it is in use, or `None` if it is unused.
-fn header_if_used<D: Disk>(disk: &D, facts: &SegmentFile, newer_used: bool) -> Result<Option<Header>, LogScanError> {
-    match facts.header {
-        HeaderStatus::Header(header) if header.home.index != facts.index => {
-            Err(corrupt(facts, 0, 0, "the header belongs to another segment: files were swapped or renamed"))
+fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, newer_used: bool) -> Result<Option<Header>, LogScanError> {
+    match file.header {
+        HeaderStatus::Header(header) if header.home.index != file.index => {
+            Err(corrupt(file, 0, 0, "the header belongs to another segment: files were swapped or renamed"))
         }
-        HeaderStatus::Header(header) if facts.len < header.segment_len => {
-            Err(corrupt(facts, facts.len, 0, "the file is shorter than expected"))
+        HeaderStatus::Header(header) if file.len < header.segment_len => {
+            Err(corrupt(file, file.len, 0, "the file is shorter than expected"))
         }
         HeaderStatus::Header(header) => Ok(Some(header)),
-        HeaderStatus::Version(version) => Err(OpenError::Version { path: facts.path.clone(), version }.into()),
-        HeaderStatus::Unreadable => Err(corrupt(facts, 0, 0, UNREADABLE)),
+        HeaderStatus::Version(version) => Err(OpenError::Version { path: file.path.clone(), version }.into()),
+        HeaderStatus::Unreadable => Err(corrupt(file, 0, 0, UNREADABLE)),
         HeaderStatus::Empty | HeaderStatus::Damaged => {
-            let map = disk.map(&facts.path).map_err(OpenError::io("map", &facts.path))?;
-            let start = Position { index: facts.index, offset: 0 };
+            let map = disk.map(&file.path).map_err(OpenError::io("map", &file.path))?;
+            let start = Position { index: file.index, offset: 0 };
             if newer_used || segment::proof_of_loss(&map, None, start).is_some() {
-                return Err(corrupt(facts, 0, 0, "the segment header is missing or corrupt"));
+                return Err(corrupt(file, 0, 0, "the segment header is missing or corrupt"));
             }
-            check_readable(facts, &map, 0)?;
+            check_readable(file, &map, 0)?;
             Ok(None)
         }
     }
 }
 
-fn corrupt(facts: &SegmentFile, offset: u64, keep: u64, reason: &'static str) -> LogScanError {
-    let error = OpenError::Corrupt { path: facts.path.clone(), offset, reason };
-    LogScanError::Damage(Damage { index: facts.index, keep, error })
+fn corrupt(file: &SegmentFile, offset: u64, keep: u64, reason: &'static str) -> LogScanError {
+    let error = OpenError::Corrupt { path: file.path.clone(), offset, reason };
+    LogScanError::Damage(Damage { index: file.index, keep, error })
 }
 
 /// Checks that all pages of a segment accessed so far were readable. `keep` is as in [`Damage`].
-fn check_readable(facts: &SegmentFile, map: &impl DiskMap, keep: u64) -> Result<(), LogScanError> {
+fn check_readable(file: &SegmentFile, map: &impl DiskMap, keep: u64) -> Result<(), LogScanError> {
     match map.lost() {
         None => Ok(()),
-        Some(offset) => Err(corrupt(facts, offset, keep, UNREADABLE)),
+        Some(offset) => Err(corrupt(file, offset, keep, UNREADABLE)),
     }
 }
 
@@ -449,14 +449,14 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
     fn segments<M: DiskMap>(&mut self, used: Vec<MappedSegment<M>>) -> Result<End, LogScanError> {
         let mut end: Option<End> = None;
         let newer: Vec<Header> = used.iter().skip(1).map(|used| used.header).collect();
-        for (at, MappedSegment { file: facts, header, map }) in used.into_iter().enumerate() {
+        for (at, MappedSegment { file, header, map }) in used.into_iter().enumerate() {
             if let Some(before) = &end {
-                check_link(&facts, &header, before)?;
+                check_link(&file, &header, before)?;
             }
-            end = Some(self.segment(&facts, &header, &map, newer.get(at))?);
-            self.report(facts.len - self.done.min(facts.len), true);
+            end = Some(self.segment(&file, &header, &map, newer.get(at))?);
+            self.report(file.len - self.done.min(file.len), true);
             self.done = 0;
-            self.reported += facts.len;
+            self.reported += file.len;
         }
         Ok(end.expect("at least one segment is in use"))
     }
@@ -464,7 +464,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
     /// Applies the second table to one segment.
     fn segment(
         &mut self,
-        facts: &SegmentFile,
+        file: &SegmentFile,
         header: &Header,
         bytes: &impl DiskMap,
         newer: Option<&Header>,
@@ -478,7 +478,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             }
             match segment::next(header.home, bytes, &cursor, cut_at) {
                 Next::Batch { batch, records, behind } => {
-                    self.visit_records(facts, records, || check_readable(facts, bytes, cursor.offset))?;
+                    self.visit_records(file, records, || check_readable(file, bytes, cursor.offset))?;
                     self.report(behind.offset, false);
                     (last, last_at) = ((batch.count, batch.flags), cursor.offset);
                     cursor = behind;
@@ -492,23 +492,23 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         };
         let closed = last.1 & FLAG_CLOSES != 0;
         let ends_here = closed || cut_at == Some(cursor.offset);
-        let place = Position { index: facts.index, offset: cursor.offset };
+        let place = Position { index: file.index, offset: cursor.offset };
         let is_loss =
             !ends_here && (newer.is_some() || segment::proof_of_loss(bytes, Some(header.home.salt), place).is_some());
         // The segment's header is written with its first batch.
         let written_from = if last_at == BATCHES_AT { 0 } else { block_down(last_at) };
         let last_write = bytes[written_from as usize..cursor.offset as usize].to_vec();
         // Check after all reads above, because a lost page looks like the end of the log.
-        check_readable(facts, bytes, cursor.offset)?;
+        check_readable(file, bytes, cursor.offset)?;
         if is_loss {
-            return Err(corrupt(facts, bad_offset, cursor.offset, "corrupt batch"));
+            return Err(corrupt(file, bad_offset, cursor.offset, "corrupt batch"));
         }
         Ok(End { header: *header, cursor, last_write, closed, unproven: last.0 > 0, torn_end })
     }
 
     fn visit_records(
         &mut self,
-        facts: &SegmentFile,
+        file: &SegmentFile,
         records: &[u8],
         all_read: impl Fn() -> Result<(), LogScanError>,
     ) -> Result<(), LogScanError> {
@@ -516,7 +516,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             self.records += 1;
             let visited = (self.visit)(seq, payload);
             all_read()?;
-            visited.map_err(|source| OpenError::Refused { path: facts.path.clone(), seq, source })?;
+            visited.map_err(|source| OpenError::Refused { path: file.path.clone(), seq, source })?;
         }
         // Check again, because a lost page may have ended the loop early.
         all_read()
@@ -534,36 +534,36 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
 }
 
 /// Checks that a segment's header matches the end of the previous segment.
-fn check_link(facts: &SegmentFile, header: &Header, before: &End) -> Result<(), LogScanError> {
+fn check_link(file: &SegmentFile, header: &Header, before: &End) -> Result<(), LogScanError> {
     let found = (before.cursor.offset, before.cursor.chain, before.cursor.last_seq, before.header.home.salt);
     let said = (header.prev_end, header.link, header.prev_seq, header.home.salt);
-    if found == said { Ok(()) } else { Err(corrupt(facts, 0, 0, "it does not follow the segment before it")) }
+    if found == said { Ok(()) } else { Err(corrupt(file, 0, 0, "it does not follow the segment before it")) }
 }
 
 /// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
 /// successor, so that no segment is purged too early.
 fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
     let mut known = VecDeque::<SegmentInfo>::new();
-    for (at, MappedSegment { file: facts, header, .. }) in used.iter().enumerate() {
+    for (at, MappedSegment { file, header, .. }) in used.iter().enumerate() {
         let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
-        known.push_back(SegmentInfo { index: facts.index, prev_seq: header.prev_seq, cut_at, linked: true });
+        known.push_back(SegmentInfo { index: file.index, prev_seq: header.prev_seq, cut_at, linked: true });
     }
     let oldest = &used[0].header;
     let salt = oldest.home.salt;
     let (mut prev_index, mut prev_seq, mut cut_at) = (oldest.prev_index(), oldest.prev_seq, oldest.cut_at());
-    for facts in lower.iter().rev() {
-        if facts.index > prev_index {
+    for file in lower.iter().rev() {
+        if file.index > prev_index {
             continue; // Dropped by a truncation.
         }
-        let header = match facts.header {
-            HeaderStatus::Header(header) if header.home == (SegmentId { salt, index: facts.index }) => Some(header),
+        let header = match file.header {
+            HeaderStatus::Header(header) if header.home == (SegmentId { salt, index: file.index }) => Some(header),
             _ => None,
         };
         let newer = known.front_mut().expect("a segment is in use");
-        newer.linked = header.is_some() && facts.index == prev_index;
+        newer.linked = header.is_some() && file.index == prev_index;
         prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
-        known.push_front(SegmentInfo { index: facts.index, prev_seq, cut_at, linked: true });
-        prev_index = header.map_or(facts.index.saturating_sub(1), |header| header.prev_index());
+        known.push_front(SegmentInfo { index: file.index, prev_seq, cut_at, linked: true });
+        prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
         cut_at = header.and_then(|header| header.cut_at());
     }
     known

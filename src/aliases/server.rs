@@ -7,6 +7,7 @@ pub use ::security::certificates;
 pub use ::security::revocations;
 pub use ::server::executor::turn;
 pub use ::server::*;
+pub use {::admin, ::recover, ::security};
 pub mod start {
     pub use ::process::{dump, port};
     pub use ::server::start::*;
@@ -20,6 +21,7 @@ pub mod audit {
 }
 pub mod clock {
     pub use ::runtime::clock::*;
+    pub use ::runtime::yield_now as yield_to_others;
     pub use ::runtime::yield_now as let_others_go;
 }
 pub mod codec {
@@ -77,7 +79,7 @@ pub mod log {
         pub use ::data_dir::member_store::*;
     }
     pub mod recovery {
-        pub use ::data_dir::offline::{export, import};
+        pub use ::data_dir::offline::{detach, export, import};
         pub use ::data_dir::recovery::*;
         pub mod ahead {
             pub use ::data_dir::recovery::read_ahead::LoadThreads as Threads;
@@ -132,10 +134,13 @@ pub mod mailbox {
     pub use ::server::mailbox::*;
 }
 pub mod messages {
+    pub use ::data_dir::host::READ_MAX_BYTES;
     pub use ::server::mailbox::messages::ClientConn as Origin;
     pub use ::server::mailbox::messages::ReplyTo as Asked;
     pub use ::server::mailbox::messages::StageTimes as Stages;
+    pub use ::server::mailbox::messages::ToFrontend as ToServe;
     pub use ::server::mailbox::messages::*;
+    pub use ::status::roles::Mode;
 }
 pub mod metrics {
     pub use ::metrics::LatencyHistogram as Times;
@@ -144,6 +149,7 @@ pub mod metrics {
     pub use ::metrics::*;
 }
 pub mod replica {
+    pub use ::server::executor::housekeeping;
     pub use ::server::replica::*;
     pub mod member {
         pub use ::data_dir::snapshot::config_in_tree as seen_members;
@@ -151,6 +157,7 @@ pub mod replica {
     }
     pub mod snapshots {
         pub use ::data_dir::snapshot::SnapshotBody as Body;
+        pub use ::data_dir::snapshot::*;
         pub use ::server::replica::snapshots::SnapshotGuard as AtWork;
         pub use ::server::replica::snapshots::*;
     }
@@ -176,6 +183,7 @@ pub mod serve {
     pub mod browse {
         pub use ::process::channels::NodeQuery as Wish;
         pub use ::process::channels::NodeView as Shown;
+        pub use ::server::executor::frontend_tasks::browse;
         pub use ::server::frontend::inspect::browse::*;
     }
     pub mod budget {
@@ -184,6 +192,7 @@ pub mod serve {
         pub use ::server::frontend::connection::budget::*;
     }
     pub mod connection {
+        pub use ::server::frontend::connection::budget::Progress;
         pub use ::server::frontend::connection::budget::Stall as Standstill;
         pub use ::server::frontend::connection::*;
         pub use ::server::frontend::pipeline::RequestContext as Question;
@@ -298,4 +307,5 @@ pub mod troubles {
 pub mod wiring {
     pub use ::server::executor::wiring::RecoveredData as Loaded;
     pub use ::server::executor::wiring::*;
+    pub use ::server::link::messages::{HeartbeatEnds, LinkEnds};
 }

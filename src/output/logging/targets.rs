@@ -6,7 +6,8 @@
 const PUBLIC_PREFIX: &str = "ringkeeper::";
 const CRATE_PREFIX: &str = "ringkeeper_";
 
-/// Modules that log and have moved: the earlier path and the current one, both below `ringkeeper::`.
+/// Modules that log and have moved: the earlier path and the next one, both below `ringkeeper::`.
+/// A later entry may move a module again.
 const MOVED: &[(&str, &str)] = &[
     ("backup::moment", "backup::point_in_time"),
     ("backup::past", "backup::browse"),
@@ -43,12 +44,49 @@ const MOVED: &[(&str, &str)] = &[
     ("server::serve::tickets", "server::serve::auth::kerberos"),
     ("server::serve::writes", "server::serve::write"),
     ("server::signals", "server::process::signals"),
+    ("server::start::dump", "server::process::dump"),
     ("server::supervisor", "server::process::systemd"),
+    ("server::replica::member", "server::replica::driver"),
+    ("server::replica::housekeeping", "server::executor::housekeeping"),
+    ("server::replica::sessions", "server::replica::leading"),
+    ("server::link::tickets", "server::link::peers"),
+    ("server::serve::saturation", "server::executor::saturation"),
+    ("server::replica::driver::digests", "server::replica::digests"),
+    ("server::replica::driver::incoming", "server::replica::driver::packets"),
+    ("server::replica::driver::leading", "server::replica::leading"),
+    ("server::replica::driver::learning", "server::replica::requests"),
+    ("server::replica::driver::local", "server::replica::sessions"),
+    ("server::replica::driver::read_only", "server::replica::looking"),
+    ("server::replica::driver::suspension", "server::replica::looking"),
+    ("server::replica::driver::transfer", "server::replica::control::transfer"),
+    ("server::serve::auth::sasl", "server::serve::auth"),
+    ("server::serve::connection::handshake", "server::serve::handshake"),
+    ("server::serve::connection::tls", "server::serve::auth"),
+    ("server::serve::dispatch::control", "server::serve::control"),
+    ("server::serve::limits::budget", "server::serve::connection::budget"),
+    ("server::serve::limits::throttle", "server::serve::throttle"),
+    ("server::serve::write", "server::serve::digests"),
+];
+
+/// Parts of the server whose target differs from their module path: the target and the path. The first match applies.
+const TARGETS: &[(&str, &str)] = &[
+    ("server::admin", "admin"),
+    ("server::member_list", "data_dir::member_list"),
+    ("server::process::owner", "data_dir::offline::owner"),
+    ("server::log::recovery", "data_dir::offline"),
+    ("server::log", "data_dir"),
+    ("server::process", "process"),
+    ("server::recover", "recover"),
+    ("server::security", "security"),
+    ("server::serve", "server::frontend"),
 ];
 
 /// Returns the target to print for a module path, if the two differ.
 pub(super) fn public_name(module: &str) -> Option<String> {
-    module.strip_prefix(CRATE_PREFIX).map(|rest| format!("{PUBLIC_PREFIX}{rest}"))
+    let module = module.strip_prefix(CRATE_PREFIX)?;
+    let found = TARGETS.iter().find_map(|(target, path)| Some((*target, module.strip_prefix(path)?)));
+    let (target, below) = found.unwrap_or((module, ""));
+    Some(format!("{PUBLIC_PREFIX}{target}{below}"))
 }
 
 /// Returns filter directives (`target=level`) for all modules that `directive` selects.
@@ -59,14 +97,14 @@ pub(super) fn expand(directive: &str) -> Vec<String> {
     };
     let (target, level) = rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len()));
     let mut paths = vec![target.to_owned()];
-    for (earlier, current) in MOVED {
-        match target.strip_prefix(earlier) {
-            Some(below) => paths.push(format!("{current}{below}")),
+    for (earlier, current) in MOVED.iter().chain(TARGETS) {
+        let moved = paths.iter().filter_map(|path| match path.strip_prefix(earlier) {
+            Some(below) => Some(format!("{current}{below}")),
             // The module has left the selected subtree. One that is still inside needs no directive, and one would override
             // more specific directives of the user.
-            None if earlier.starts_with(target) && !current.starts_with(target) => paths.push((*current).to_owned()),
-            None => {}
-        }
+            None => (earlier.starts_with(path) && !current.starts_with(path)).then(|| (*current).to_owned()),
+        });
+        paths.extend(moved.collect::<Vec<_>>());
     }
     let both = |path: &String| [PUBLIC_PREFIX, CRATE_PREFIX].map(|prefix| format!("{prefix}{path}{level}"));
     paths.iter().flat_map(both).collect()
@@ -81,14 +119,23 @@ mod tests {
         for (directive, expected) in [
             ("ringkeeper::server=debug", "ringkeeper_server=debug"),
             ("ringkeeper::server=debug", "ringkeeper_codec::progress=debug"),
-            ("ringkeeper::server::admin=off", "ringkeeper_server::admin=off"),
-            ("ringkeeper::server::http::restore=off", "ringkeeper_server::admin::restore=off"),
+            ("ringkeeper::server::admin=off", "ringkeeper_admin=off"),
+            ("ringkeeper::server::http::restore=off", "ringkeeper_admin::restore=off"),
+            ("ringkeeper::server=debug", "ringkeeper_data_dir::offline=debug"),
+            ("ringkeeper::server::serve::budget=off", "ringkeeper_server::frontend::connection::budget=off"),
             ("ringkeeper::command=warn", "ringkeeper::command=warn"),
             ("ringkeeper::command=warn", "ringkeeper_cli::command::group=warn"),
         ] {
             assert!(expand(directive).iter().any(|found| found == expected), "{:?}", expand(directive));
         }
-        assert!(!expand("ringkeeper::server=debug").iter().any(|found| found.contains("admin")));
+        assert!(!expand("ringkeeper::server=debug").iter().any(|found| found.contains("frontend")));
         assert_eq!(expand("storage=debug"), ["storage=debug"]);
+    }
+
+    #[test]
+    fn the_servers_other_crates_log_under_its_name() {
+        assert_eq!(public_name("ringkeeper_admin::restore").unwrap(), "ringkeeper::server::admin::restore");
+        assert_eq!(public_name("ringkeeper_data_dir::recovery").unwrap(), "ringkeeper::server::log::recovery");
+        assert_eq!(public_name("ringkeeper_proxy::relay").unwrap(), "ringkeeper::proxy::relay");
     }
 }
