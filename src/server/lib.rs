@@ -6,14 +6,13 @@
 //! |---|---|
 //! | [`frontend`] | client connections, reads, watches and replies |
 //! | [`replica`] | the order of writes, sessions, snapshots and membership in an ensemble |
-//! | [`log`] | appending and syncing the transaction log, and recovery at startup |
+//! | [`log`] | appending and syncing the transaction log, and verifying its files |
 //! | [`link`] | connections to other members |
 //!
 //! To follow a write, start at the header of [`frontend`], and continue at that of [`replica`].
 //!
-//! [`start`] creates the threads, and [`executor`] runs the roles on them. [`admin`] serves HTTP on a separate thread, and
-//! gets data for backups through [`backup_source`]. [`security`], [`process`], [`metrics`] and [`task`] support all roles.
-//! [`host`] and [`monitor`] let the simulator run this code.
+//! [`start`] creates the threads, and [`executor`] runs the roles and their tasks on them. No role depends on either.
+//! [`monitor`] lets the simulator observe this code.
 
 mod aliases;
 pub mod executor;

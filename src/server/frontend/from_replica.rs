@@ -108,15 +108,13 @@ impl Frontend {
     fn take_one(&mut self, message: ToFrontend, now: Now) -> Option<()> {
         match message {
             ToFrontend::Committed(_) => unreachable!("the caller handles commits"),
-            ToFrontend::Refused { conn, request_id, code } => self.on_result(conn, request_id, Some(code), now)?,
-            ToFrontend::Dropped { conn, request_id } => self.on_result(conn, request_id, None, now)?,
-            ToFrontend::Closed { conn, request_id } => self.on_result(conn, request_id, Some(Code::Ok), now)?,
-            ToFrontend::Synced { conn, request_id } => {
-                self.respond(conn, now, |client| client.on_synced(request_id))?
-            }
-            ToFrontend::SessionGranted { conn, session } => self.end_handshake(conn, session, true, None, now)?,
-            ToFrontend::Unknown { conn, session } => self.end_handshake(conn, session, false, None, now)?,
-            ToFrontend::Ahead { conn, seen } => {
+            ToFrontend::Refused(conn, request_id, code) => self.on_result(conn, request_id, Some(code), now)?,
+            ToFrontend::Dropped(conn, request_id) => self.on_result(conn, request_id, None, now)?,
+            ToFrontend::Closed(conn, request_id) => self.on_result(conn, request_id, Some(Code::Ok), now)?,
+            ToFrontend::Synced(conn, request_id) => self.respond(conn, now, |client| client.on_synced(request_id))?,
+            ToFrontend::SessionGranted(conn, session) => self.end_handshake(conn, session, true, None, now)?,
+            ToFrontend::SessionRefused(conn, session) => self.end_handshake(conn, session, false, None, now)?,
+            ToFrontend::Ahead(conn, seen) => {
                 let (conn, applied) = (self.conns.get(conn)?, self.context.tree.borrow().last_zxid());
                 tracing::warn!(peer = %conn.peer(), %seen, %applied, "refusing a client that has seen a later state than this server; it must try another");
                 conn.close();

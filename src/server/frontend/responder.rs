@@ -196,8 +196,8 @@ impl Responder<'_> {
         let header = ReplyHeader { xid: request.xid, zxid: 0, err: code.to_i32() };
         match request.op {
             Some(OpCode::Auth) if code != Code::Ok => return self.send_header(request, 0, header.err),
-            Some(OpCode::Auth) => _ = self.conn.link.outbox().reply_header(header),
-            Some(OpCode::Sasl) => _ = self.conn.link.outbox().reply(header, &SaslResponse { token }),
+            Some(OpCode::Auth) => self.conn.link.outbox().reply_header(header),
+            Some(OpCode::Sasl) => self.conn.link.outbox().reply(header, &SaslResponse { token }),
             op => unreachable!("{op:?} is answered in order"),
         }
         self.metrics.packets_sent += 1;

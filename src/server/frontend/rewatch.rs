@@ -144,6 +144,8 @@ fn in_order<'r>(request: &'r SetWatches2<'_>, mut rewatch: impl FnMut(Rewatch, &
 
 #[cfg(test)]
 mod tests {
+    use std::borrow::Cow;
+
     use super::*;
 
     fn list(paths: &[&'static str]) -> WatchList<'static> {
@@ -177,7 +179,7 @@ mod tests {
         let (seen, done) = gone_through([list(&["/a", "null", "/b"]), list(&[]), list(&[]), list(&[]), list(&[])]);
         assert_eq!((seen.len(), done), (1, Err(Code::MarshallingError)));
         let (seen, done) = gone_through([list(&[]), list(&[]), list(&[]), list(&["null"]), list(&["null"])]);
-        let null = NULL_PATH.to_owned();
+        let null = watched(&None).to_owned();
         assert_eq!(seen, [(Rewatch::Persistent, null.clone()), (Rewatch::PersistentRecursive, null)]);
         assert_eq!(done, Ok(()));
     }

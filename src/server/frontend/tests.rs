@@ -146,7 +146,7 @@ impl Harness {
         let link = Rc::new(FakeLink { outbox, received: RefCell::default(), is_closed: Cell::new(false) });
         self.frontend.context.shared.assign();
         let (id, _) = self.frontend.connect(link.clone(), Now::read()).expect("there is room");
-        let mut client = Client { id, link: link, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
+        let mut client = Client { id, link, inbox: ReceiveBuffer::new(&self.pool), session: SessionId::NONE };
         let handshake = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
@@ -235,7 +235,7 @@ fn answers_keep_the_order_of_requests_when_a_refusal_overtakes_a_commit() {
     let first = harness.send_create(&mut client, 1, "/a");
     let second = harness.send_create(&mut client, 2, "/a/b/c");
     harness.send(&mut client, 3, &get_data("/a"));
-    harness.deliver(ToFrontend::Refused { conn: client.id, request_id: second.request_id, code: Code::SystemError });
+    harness.deliver(ToFrontend::Refused(client.id, second.request_id, Code::SystemError));
     assert!(client.replies().is_empty(), "the first has no answer yet");
     harness.commit_create(&client, first, "/a");
     assert_eq!(client.reply_xids(), [1, 2, 3]);
@@ -310,8 +310,8 @@ fn the_auditor_forgets_finished_writes() {
     assert_eq!(harness.frontend.output.audit.pending_count(), 3);
     harness.commit_create(&client, reply_to[0], "/1");
     let conn = client.id;
-    harness.deliver(ToFrontend::Refused { conn, request_id: reply_to[1].request_id, code: Code::SystemError });
-    harness.deliver(ToFrontend::Dropped { conn, request_id: reply_to[2].request_id });
+    harness.deliver(ToFrontend::Refused(conn, reply_to[1].request_id, Code::SystemError));
+    harness.deliver(ToFrontend::Dropped(conn, reply_to[2].request_id));
     assert_eq!(harness.frontend.output.audit.pending_count(), 0);
 }
 

@@ -1,7 +1,7 @@
-//! The messages between the serve, replica and log roles.
+//! The messages between the frontends, the replica and the log.
 //!
-//! A write travels from serve to the replica ([`ToReplica`]), on to the log ([`ToLog`]), back to the replica
-//! ([`FromLog`]), and back to serve ([`ToFrontend`]).
+//! A write travels from a frontend to the replica ([`ToReplica`]), on to the log ([`ToLog`]), back to the replica
+//! ([`FromLog`]), and back to the frontends ([`ToFrontend`]).
 //!
 //! Invariant: the replica's messages to one frontend stay in order. A frontend that handles a reply has therefore applied every
 //! transaction committed before it.
@@ -52,14 +52,17 @@ pub struct ClientConn {
     pub conn: ConnId,
 }
 
-/// Identifies a request that waits in its connection's queue for the replica's response.
+/// Identifies a request that waits in its connection's pipeline for the replica's response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplyTo {
     /// The connection that sent the request.
     pub origin: ClientConn,
-    /// The request's number within the connection. Needed because a rejection can overtake an earlier commit.
-    pub request_id: u32,
+    /// Needed because a rejection can overtake an earlier commit.
+    pub request_id: RequestId,
 }
+
+/// The number of a request to the replica within its connection.
+pub type RequestId = u32;
 
 /// A committed transaction, to be applied by every frontend.
 #[derive(Clone, Debug)]
@@ -230,56 +233,19 @@ pub enum ToFrontend {
     /// Apply these transactions, notify watchers, and reply to the requests that came from this frontend.
     Committed(Arc<[Committed]>),
     /// Reply with an error, in request order.
-    Refused {
-        /// The connection.
-        conn: ConnId,
-        /// The request's number within the connection.
-        request_id: u32,
-        /// The error code.
-        code: Code,
-    },
+    Refused(ConnId, RequestId, Code),
     /// The request is not executed, because its session is closing or gone. Close the connection after the earlier replies.
-    Dropped {
-        /// The connection.
-        conn: ConnId,
-        /// The request's number within the connection.
-        request_id: u32,
-    },
+    Dropped(ConnId, RequestId),
     /// A local session was closed, which needs no transaction. Reply in request order.
-    Closed {
-        /// The connection.
-        conn: ConnId,
-        /// The request's number within the connection.
-        request_id: u32,
-    },
+    Closed(ConnId, RequestId),
     /// A sync has completed: all transactions committed before it have been announced.
-    Synced {
-        /// The connection.
-        conn: ConnId,
-        /// The request's number within the connection.
-        request_id: u32,
-    },
+    Synced(ConnId, RequestId),
     /// The connection now owns the session.
-    SessionGranted {
-        /// The connection.
-        conn: ConnId,
-        /// The session.
-        session: SessionId,
-    },
+    SessionGranted(ConnId, SessionId),
     /// The session does not exist or is closing, or the password is wrong.
-    Unknown {
-        /// The connection.
-        conn: ConnId,
-        /// The session.
-        session: SessionId,
-    },
-    /// Close the connection without a reply, because the client has seen a later zxid than this server has.
-    Ahead {
-        /// The connection.
-        conn: ConnId,
-        /// The last zxid that the client has seen.
-        seen: Zxid,
-    },
+    SessionRefused(ConnId, SessionId),
+    /// Close the connection without a reply, because the client has seen this zxid, which this server lacks.
+    Ahead(ConnId, Zxid),
     /// Close the connection without a reply, because it no longer owns its session.
     Disconnect(ConnId),
     /// The connection's session has expired. Drop its requests until the session's close is committed.

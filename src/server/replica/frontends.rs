@@ -54,12 +54,12 @@ impl Frontends {
     }
 
     pub fn refuse(&self, ReplyTo { origin, request_id }: ReplyTo, code: Code) {
-        self.post(origin.frontend, ToFrontend::Refused { conn: origin.conn, request_id, code });
+        self.post(origin.frontend, ToFrontend::Refused(origin.conn, request_id, code));
     }
 
     /// Gives up a request without a reply. Its connection closes after the earlier replies.
     pub fn drop_request(&self, ReplyTo { origin, request_id }: ReplyTo) {
-        self.post(origin.frontend, ToFrontend::Dropped { conn: origin.conn, request_id });
+        self.post(origin.frontend, ToFrontend::Dropped(origin.conn, request_id));
     }
 
     pub fn disconnect(&self, origin: ClientConn) {

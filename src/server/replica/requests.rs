@@ -217,7 +217,7 @@ impl Requests<'_> {
         let epoch_start = if is_applied { Zxid::new(self.epoch(), 0) } else { Zxid::ZERO };
         let is_ahead = seen.to_wire() > self.db.announced().max(epoch_start).to_wire();
         if is_ahead {
-            self.clients.frontends.post(origin.frontend, ToFrontend::Ahead { conn: origin.conn, seen });
+            self.clients.frontends.post(origin.frontend, ToFrontend::Ahead(origin.conn, seen));
         }
         is_ahead
     }
@@ -232,7 +232,7 @@ impl Requests<'_> {
         }
         self.clients.sessions.release(session, origin);
         self.clients.sessions.end_local(session);
-        self.clients.frontends.post(origin.frontend, ToFrontend::Closed { conn: origin.conn, request_id });
+        self.clients.frontends.post(origin.frontend, ToFrontend::Closed(origin.conn, request_id));
     }
 
     /// Handles a write of a local session. Creating an ephemeral requires a global session, so an upgrade is ordered first.
@@ -288,7 +288,7 @@ impl Requests<'_> {
     fn complete_sync(&mut self, waiter: SyncWaiter) {
         match waiter {
             SyncWaiter::Client(ReplyTo { origin, request_id }) => {
-                self.clients.frontends.post(origin.frontend, ToFrontend::Synced { conn: origin.conn, request_id });
+                self.clients.frontends.post(origin.frontend, ToFrontend::Synced(origin.conn, request_id));
             }
             // The backup may have timed out.
             SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),

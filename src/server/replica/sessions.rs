@@ -87,7 +87,7 @@ impl Sessions {
     pub fn grant_after(&mut self, zxid: Option<Zxid>, session: SessionId, origin: ClientConn) {
         assert!(self.is_owner(session, origin), "a session is granted only to its owner");
         let Some(zxid) = zxid else {
-            return self.frontends.post(origin.frontend, ToFrontend::SessionGranted { conn: origin.conn, session });
+            return self.frontends.post(origin.frontend, ToFrontend::SessionGranted(origin.conn, session));
         };
         // Clients may reconnect any number of times while the disk is stalled.
         if self.handshakes.len() > 2 * self.owners.len() {

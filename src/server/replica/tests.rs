@@ -98,10 +98,7 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
         );
         let sent = commit(&mut replica);
         assert!(
-            matches!(
-                sent[..],
-                [ToFrontend::Disconnect(_), ToFrontend::Committed(_), ToFrontend::SessionGranted { .. }]
-            ),
+            matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::Committed(_), ToFrontend::SessionGranted(..)]),
             "{sent:?}"
         );
         replica.handle(delete(), now);

@@ -262,10 +262,10 @@ impl Monitor for ServerMonitor {
                     reply_to.remove(&ticket_of(origin.frontend, origin.conn, request_id));
                 }
             }
-            ToFrontend::Refused { conn, request_id, .. }
-            | ToFrontend::Dropped { conn, request_id }
-            | ToFrontend::Closed { conn, request_id }
-            | ToFrontend::Synced { conn, request_id } => {
+            ToFrontend::Refused(conn, request_id, _)
+            | ToFrontend::Dropped(conn, request_id)
+            | ToFrontend::Closed(conn, request_id)
+            | ToFrontend::Synced(conn, request_id) => {
                 let was_asked = reply_to.remove(&ticket_of(frontend, *conn, *request_id));
                 assert!(was_asked, "the replica answered ticket {request_id} of {conn:?}, which is not outstanding");
             }

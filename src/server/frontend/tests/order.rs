@@ -99,7 +99,7 @@ fn a_connection_closes_at_a_dropped_write_after_the_earlier_replies() {
     let first = harness.send_create(&mut client, 1, "/a");
     let dropped = harness.send_create(&mut client, 2, "/b");
     harness.send(&mut client, 3, &get_data("/a"));
-    harness.deliver(ToFrontend::Dropped { conn: client.id, request_id: dropped.request_id });
+    harness.deliver(ToFrontend::Dropped(client.id, dropped.request_id));
     harness.commit_create(&client, first, "/a");
     assert_eq!(client.reply_xids(), [1]);
     assert!(client.link.is_closed());

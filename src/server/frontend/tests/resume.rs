@@ -3,6 +3,7 @@
 use proto::record::{ProxyHello, RESUME_OP, ResumeRequest, SetWatches2};
 
 use super::*;
+use crate::frontend::connection::backpressure::OUTBOX_HIGH_BYTES;
 use crate::frontend::resume::welcome;
 
 const RESUME_XID: i32 = -8;

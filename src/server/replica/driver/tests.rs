@@ -194,7 +194,7 @@ impl Harness {
 
     fn open(&mut self) -> SessionId {
         let sent = self.ask(|reply_to| ToReplica::Open { reply_to, timeout_ms: 1000, seen: Zxid::ZERO });
-        let [ToFrontend::SessionGranted { session, .. }] = sent[..] else { panic!("{sent:?}") };
+        let [ToFrontend::SessionGranted(_, session)] = sent[..] else { panic!("{sent:?}") };
         session
     }
 
@@ -245,11 +245,11 @@ fn a_local_session_comes_and_goes_without_a_transaction() {
     let sent = bench.create(session, "/a", 0);
     assert!(matches!(ops(&sent)[..], [TxnOp::Create(_)]), "{sent:?}");
     let sent = bench.create(session, "/e", 1);
-    assert!(matches!(sent[..], [ToFrontend::Refused { code: Code::EphemeralOnLocalSession, .. }]), "{sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::Refused(_, _, Code::EphemeralOnLocalSession)]), "{sent:?}");
     let sent = bench.ask(|reply_to| ToReplica::Close { reply_to, session, cxid: Xid::new(2) });
-    assert!(matches!(sent[..], [ToFrontend::Closed { .. }]), "{sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::Closed(..)]), "{sent:?}");
     let sent = bench.create(session, "/b", 0);
-    assert!(matches!(sent[..], [ToFrontend::Dropped { .. }]), "its session is gone: {sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::Dropped(..)]), "its session is gone: {sent:?}");
     let silent = bench.open();
     let sent = bench.pass(2000);
     assert!(matches!(sent[..], [ToFrontend::Disconnect(_)]), "{sent:?}");
@@ -283,9 +283,7 @@ fn commits_are_announced_in_batches_that_a_sync_does_not_overtake() {
     let later = Now { instant: now.instant + Duration::from_millis(1), ..now };
     bench.replica.handle(create_message(reply_to(13), session, "/c", 0), later);
     let sent = bench.pass(10);
-    let [ToFrontend::Committed(before), ToFrontend::Synced { request_id: 12, .. }, ToFrontend::Committed(after)] =
-        &sent[..]
-    else {
+    let [ToFrontend::Committed(before), ToFrontend::Synced(_, 12), ToFrontend::Committed(after)] = &sent[..] else {
         panic!("{sent:?}")
     };
     assert_eq!((before.len(), after.len()), (2, 1));
@@ -305,7 +303,7 @@ fn a_sync_from_before_the_first_write_of_an_epoch_is_answered_before_it() {
     bench.replica.clients.syncs.unconfirmed.push_back((0, upto, SyncWaiter::Client(reply_to(10))));
     bench.handler().on_confirmed(0);
     let sent = bench.pass(10);
-    assert!(matches!(sent[..], [ToFrontend::Synced { request_id: 10, .. }, ToFrontend::Committed(_)]), "{sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::Synced(_, 10), ToFrontend::Committed(_)]), "{sent:?}");
 }
 
 fn sync_message(reply_to: ReplyTo) -> ToReplica {
@@ -320,7 +318,7 @@ fn a_new_leader_answers_the_syncs_that_it_had_forwarded() {
     assert!(bench.ask(sync_message).is_empty());
     bench.hand_over(leading);
     let sent = bench.pass(10);
-    assert!(matches!(sent[..], [ToFrontend::Synced { request_id: 1, .. }]), "{sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::Synced(_, 1)]), "{sent:?}");
 }
 
 #[test]
@@ -338,7 +336,7 @@ fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
         assert!(bench.to_frontends.pop().is_none(), "the new leader has not answered yet");
         bench.handler().on_synced();
         let sent = bench.to_frontends.pop();
-        assert!(matches!(sent, Some(ToFrontend::Synced { request_id, .. }) if request_id == expected), "{sent:?}");
+        assert!(matches!(sent, Some(ToFrontend::Synced(_, request_id)) if request_id == expected), "{sent:?}");
     }
 }
 
@@ -370,10 +368,10 @@ fn without_a_leader_the_last_state_is_served_read_only() {
         move |_| ToReplica::Resume(Resume { origin, session, timeout_ms, seen, is_password_right, moved_after: None })
     };
     let sent = bench.ask(attach(ORIGIN, false));
-    assert!(matches!(sent[..], [ToFrontend::Unknown { .. }]), "{sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::SessionRefused(..)]), "{sent:?}");
     let other = ClientConn { frontend: 0, conn: ConnId { slot: 1, generation: 1 } };
     let sent = bench.ask(attach(other, true));
-    assert!(matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted { .. }]), "{sent:?}");
+    assert!(matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted(..)]), "{sent:?}");
     bench.driver().run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }));
     bench.settle();
     let sent: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();

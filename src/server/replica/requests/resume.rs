@@ -211,7 +211,7 @@ impl Requests<'_> {
     }
 
     fn reject(&self, origin: ClientConn, session: SessionId) {
-        self.clients.frontends.post(origin.frontend, ToFrontend::Unknown { conn: origin.conn, session });
+        self.clients.frontends.post(origin.frontend, ToFrontend::SessionRefused(origin.conn, session));
     }
 
     fn fences(&mut self) -> Option<&mut Fences> {

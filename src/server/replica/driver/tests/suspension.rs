@@ -109,7 +109,7 @@ impl Harness {
             ToFrontend::SetMode { mode: Mode::Idle, .. } => vec!["close all".to_owned()],
             ToFrontend::SetMode { .. } => vec!["serve".to_owned()],
             ToFrontend::Disconnect(_) => vec!["close".to_owned()],
-            ToFrontend::Dropped { .. } => Vec::new(),
+            ToFrontend::Dropped(..) => Vec::new(),
             other => vec![format!("{other:?}")],
         };
         std::iter::from_fn(|| self.to_frontends.pop()).flat_map(describe).collect()
@@ -274,13 +274,13 @@ fn a_leader_resumes_a_session_only_after_its_fence_has_committed() {
     assert_eq!(bench.sent(), [""; 0]);
     bench.settle();
     let sent: Vec<ToFrontend> = std::iter::from_fn(|| bench.to_frontends.pop()).collect();
-    let [ToFrontend::Committed(batch), ToFrontend::SessionGranted { .. }] = &sent[..] else { panic!("{sent:?}") };
+    let [ToFrontend::Committed(batch), ToFrontend::SessionGranted(..)] = &sent[..] else { panic!("{sent:?}") };
     assert!(batch[0].txn.is_fence());
     let mut sent = bench.attach(2);
     bench.settle();
     sent.extend(std::iter::from_fn(|| bench.to_frontends.pop()));
     assert!(
-        matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::Committed(_), ToFrontend::SessionGranted { .. }]),
+        matches!(sent[..], [ToFrontend::Disconnect(_), ToFrontend::Committed(_), ToFrontend::SessionGranted(..)]),
         "{sent:?}"
     );
 }
@@ -349,8 +349,8 @@ fn a_move_is_refused_once_the_client_has_resumed_its_session() {
             ToReplica::Resume(Resume { origin, session, timeout_ms, seen, is_password_right: true, moved_after })
         })
     };
-    assert!(matches!(moves(Some(before))[..], [ToFrontend::Unknown { .. }]));
-    assert!(matches!(moves(Some(after))[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted { .. }]));
+    assert!(matches!(moves(Some(before))[..], [ToFrontend::SessionRefused(..)]));
+    assert!(matches!(moves(Some(after))[..], [ToFrontend::Disconnect(_), ToFrontend::SessionGranted(..)]));
 }
 
 /// Regression: the session had moved without a fence, and its old connection wrote under the next leader.
@@ -432,5 +432,5 @@ fn only_the_last_of_several_handshakes_gets_the_session() {
     bench.handler().on_revalidated(SESSION, true);
     assert_eq!(bench.sent(), ["close"]);
     bench.handler().on_revalidated(SESSION, true);
-    assert!(bench.sent()[0].starts_with("Attached"));
+    assert!(bench.sent()[0].starts_with("SessionGranted"));
 }
