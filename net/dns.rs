@@ -18,8 +18,6 @@ use futures_channel::oneshot;
 use runtime::blocking::{self, ThreadPool};
 use runtime::timeout;
 
-/// Concurrent calls to the resolver. A call can hang long after its caller has timed out.
-const LOOKUPS_MAX: usize = 64;
 /// The age from which a cached result is looked up again.
 const REFRESH_AFTER: Duration = Duration::from_secs(2);
 /// How often a caller checks whether the first lookup of a cached name has finished.
@@ -82,9 +80,9 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Creates a resolver that remembers its answers in `known`.
-    pub fn new(known: KnownNames) -> Resolver {
-        Resolver { pool: ThreadPool::parallel("names", LOOKUPS_MAX), known }
+    /// Creates a resolver that remembers its answers in `known`. A call on `pool` can hang long after its timeout.
+    pub fn new(pool: ThreadPool, known: KnownNames) -> Resolver {
+        Resolver { pool, known }
     }
 
     /// Returns at least one address for `host`. It may also be an IP address, with or without brackets. IPv4
@@ -116,8 +114,8 @@ impl Resolver {
         }
         loop {
             let known = self.known.addresses.remembered(host);
-            if known.finished_at.is_none_or(|at| runtime::since(at) >= REFRESH_AFTER) {
-                self.refresh(host);
+            if known.running_since.is_none() && known.finished_at.is_none_or(|at| runtime::since(at) >= REFRESH_AFTER) {
+                drop(self.known.addresses.start(&self.pool, host));
             }
             match (known.answer, known.error) {
                 (Some(mut addresses), _) => {
@@ -132,7 +130,7 @@ impl Resolver {
 
     /// Records that one of a host's addresses has accepted a connection.
     pub fn prefer(&self, host: &str, address: IpAddr) {
-        self.known.addresses.update(host, |known| known.preferred = Some(address));
+        self.known.addresses.lock().entry(host.into()).and_modify(|known| known.preferred = Some(address));
     }
 
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
@@ -296,7 +294,9 @@ mod tests {
     use runtime::Executor;
 
     fn resolved(host: &str) -> Answer<Vec<SocketAddr>> {
-        Executor::new(None).unwrap().run(async { Resolver::new(KnownNames::default()).resolve(host, 7).await })
+        Executor::new(None)
+            .unwrap()
+            .run(async { Resolver::new(ThreadPool::serial("test"), KnownNames::default()).resolve(host, 7).await })
     }
 
     #[test]
@@ -335,7 +335,10 @@ mod tests {
     #[test]
     fn cached_addresses_outlast_an_outage_and_start_with_the_preferred_one() {
         let addresses = Lookups::new(|_| Err(LookupError::Unavailable("down".into())));
-        let resolver = Resolver::new(KnownNames { addresses: Arc::clone(&addresses), ..KnownNames::default() });
+        let resolver = Resolver::new(
+            ThreadPool::serial("test"),
+            KnownNames { addresses: Arc::clone(&addresses), ..KnownNames::default() },
+        );
         let [first, second] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
         Executor::new(None).unwrap().run(async {
             assert_eq!(resolver.cached("a").await, Err(LookupError::Unavailable("down".into())));

@@ -251,7 +251,7 @@ impl LatencyHistogram {
 /// ZooKeeper.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sizes {
-    /// The size of the last message. With several cores, it is from any one of them.
+    /// The size of the last message. With several frontends, it is from any one of them.
     pub last: i64,
     /// The smallest size since startup or the last reset.
     pub min: i64,

@@ -100,7 +100,7 @@ impl DumpEntry {
     pub async fn answer(self, say: impl Fn() -> String) {
         let mut answered = 0;
         loop {
-            answered = self.asked_after(answered).await;
+            answered = self.requested_after(answered).await;
             let answer = say();
             self.dump.state().enrolled[self.index].answer = Some(answer);
             self.dump.0.answered.notify_all();
@@ -108,7 +108,7 @@ impl DumpEntry {
     }
 
     /// Waits for a request newer than `answered`, and returns its number.
-    async fn asked_after(&self, answered: u64) -> u64 {
+    async fn requested_after(&self, answered: u64) -> u64 {
         poll_fn(|cx| {
             let mut state = self.dump.state();
             if state.number > answered {

@@ -260,7 +260,7 @@ impl Shared {
         let per_frontend = &mut self.counts().per_frontend;
         let fewest = (0..per_frontend.len())
             .min_by_key(|&frontend| per_frontend[frontend])
-            .expect("there is at least one serving core");
+            .expect("there is at least one frontend");
         per_frontend[fewest] += 1;
         u16::try_from(fewest).expect("a machine has fewer than 65536 CPUs")
     }
@@ -333,8 +333,8 @@ mod tests {
     #[test]
     fn the_core_with_the_fewest_connections_gets_the_next() {
         let shared = Shared::new(3, 0);
-        let cores: Vec<u16> = (0..6).map(|_| shared.assign()).collect();
-        assert_eq!(cores, [0, 1, 2, 0, 1, 2]);
+        let frontends: Vec<u16> = (0..6).map(|_| shared.assign()).collect();
+        assert_eq!(frontends, [0, 1, 2, 0, 1, 2]);
         shared.unassign(1);
         assert_eq!(shared.assign(), 1);
     }

@@ -11,6 +11,7 @@ use net::buffer::{self, ReceiveBuffer};
 use net::conn::{Connection, ConnectionOptions, Handshakes};
 use net::dns::{KnownNames, Resolver};
 use proto::proxy_protocol::Header;
+use runtime::blocking::ThreadPool;
 
 use crate::config::Config;
 use crate::core::Target;
@@ -18,6 +19,8 @@ use crate::options::ProxyProtocol;
 
 /// How long a TCP connection may take before the next address, or the next member, is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The most DNS lookups at once. Each name has at most one.
+const LOOKUPS_MAX: usize = 64;
 /// The same for a health connection's last address. The pool gives up earlier.
 const CHECK_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -31,7 +34,8 @@ pub struct Dialer {
 
 impl Dialer {
     pub fn new(buffers: Rc<buffer::Pool>) -> Dialer {
-        Dialer { resolver: Resolver::new(KnownNames::default()), buffers, handshakes: Handshakes::default() }
+        let resolver = Resolver::new(ThreadPool::parallel("dns", LOOKUPS_MAX), KnownNames::default());
+        Dialer { resolver, buffers, handshakes: Handshakes::default() }
     }
 
     /// Connects to a member, for the client that `header` names or for a health check. Only the TCP connection has a

@@ -1,7 +1,7 @@
 //! The audit log: one line per audited operation, with the same fields as ZooKeeper's.
 //!
 //! Each [`AuditEvent`] is written to the server's log or to a separate file ([`open`]). SIGHUP reopens that file, for
-//! log rotation. The serve role decides which operations are audited.
+//! log rotation. The frontend decides which operations are audited.
 //!
 //! Invariant: one line is one event. Control characters in client-supplied values are escaped, so a client cannot forge
 //! a line. A file receives only whole lines, and the lines of a batch are written before its replies are sent.

@@ -24,7 +24,7 @@ pub enum SaslState {
     #[default]
     Fresh,
     /// The challenge has been sent to the client.
-    Asked(Exchange),
+    Challenged(Exchange),
     /// A Kerberos exchange is in progress.
     Ticket(gssapi::Exchange),
     /// The client's token is being verified on the Kerberos thread.
@@ -48,7 +48,7 @@ pub enum SaslStep {
     /// Authentication failed for the given reason.
     Failed(String),
     /// The token must be verified against this keytab on the Kerberos thread.
-    Judge(gssapi::Exchange, PathBuf),
+    Verify(gssapi::Exchange, PathBuf),
 }
 
 impl SaslState {
@@ -56,9 +56,9 @@ impl SaslState {
     pub fn step(&mut self, settings: &Sasl, token: &[u8]) -> SaslStep {
         if let Some(keytab) = &settings.keytab {
             return match mem::replace(self, SaslState::Verifying) {
-                SaslState::Fresh => SaslStep::Judge(gssapi::Exchange::default(), keytab.clone()),
-                SaslState::Ticket(exchange) => SaslStep::Judge(exchange, keytab.clone()),
-                SaslState::Asked(_) | SaslState::Verifying | SaslState::Finished => {
+                SaslState::Fresh => SaslStep::Verify(gssapi::Exchange::default(), keytab.clone()),
+                SaslState::Ticket(exchange) => SaslStep::Verify(exchange, keytab.clone()),
+                SaslState::Challenged(_) | SaslState::Verifying | SaslState::Finished => {
                     *self = SaslState::Finished;
                     SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
                 }
@@ -70,10 +70,10 @@ impl SaslState {
             SaslState::Fresh => {
                 let exchange = Exchange::new(CLIENTS, random::nonce());
                 let challenge = exchange.challenge();
-                *self = SaslState::Asked(exchange);
+                *self = SaslState::Challenged(exchange);
                 SaslStep::Said(Some(challenge.into_bytes()))
             }
-            SaslState::Asked(exchange) => {
+            SaslState::Challenged(exchange) => {
                 let known = exchange.verify(token, |user| users.get(user).map(|password| password.reveal()));
                 match known.and_then(|known| Some((settings.names.identity(&known.user)?, known.token))) {
                     Some((user, token)) => SaslStep::Known { user, token: Some(token.into_bytes()) },

@@ -13,7 +13,7 @@ pub mod frontend_tasks;
 pub mod housekeeping;
 mod member;
 mod roles;
-mod saturation;
+pub mod saturation;
 mod shutdown;
 pub mod turn;
 pub mod wiring;

@@ -161,7 +161,7 @@ impl Frontend {
             return None;
         }
         let conn = self.conns.insert(|id| Conn::new(id, link, Pipeline::new(&self.context.backlog), now.wall));
-        Some((conn.id, Rc::clone(&conn.resume)))
+        Some((conn.id, Rc::clone(&conn.reader)))
     }
 
     /// Runs `act` to authenticate a connection, unless it is gone.
@@ -239,7 +239,8 @@ impl Frontend {
     }
 
     /// Removes a connection and one slice of its watches. Its session stays alive. Returns true if it must be called
-    /// again. The slot is not reused until then, and the remaining watches notify no client.
+    /// again, and only then may it be. The slot is not reused until then, and the remaining watches notify no client.
+    #[must_use]
     pub fn disconnect(&mut self, id: ConnId) -> bool {
         if let Some(conn) = self.conns.remove(id) {
             self.release(conn);

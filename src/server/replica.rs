@@ -5,7 +5,8 @@
 //! 1. `requests.rs` receives it from a frontend. A follower or observer forwards it to the leader (`learning.rs`).
 //! 2. `leading.rs` checks it against the tree and the outstanding changes, and turns it into a transaction.
 //! 3. `database.rs` passes the transaction to the log role. A leader also proposes it to its followers (`member.rs`).
-//! 4. Once it is committed, `announce.rs` sends it to every frontend, in order.
+//! 4. A follower receives it (`driver/packets.rs`), logs it and acknowledges it (`driver.rs`). A quorum commits it.
+//! 5. On every member, `announce.rs` then sends it to every frontend, in order.
 //!
 //! `requests/resume.rs` has all steps of a session that resumes on another connection.
 //!

@@ -190,7 +190,7 @@ impl Mode {
     }
 }
 
-/// Returns the watch totals across all frontends. Several cores may watch the same path.
+/// Returns the watch totals across all frontends. Several frontends may watch the same path.
 pub fn watch_totals(serve: &[FrontendStatus]) -> WatchTotals {
     let sum = |of: fn(&WatchTotals) -> usize| serve.iter().map(|frontend| of(&frontend.watches)).sum();
     let paths = match serve {

@@ -36,6 +36,7 @@ mod imports {
     use ringkeeper::server::audit::{Batch, LOGGER};
     use ringkeeper::server::codec;
     use ringkeeper::server::codec::snapshot::Decoder;
+    use ringkeeper::server::copies::barrier;
     use ringkeeper::server::desk::Desk;
     use ringkeeper::server::http::Office;
     use ringkeeper::server::http::secure::Secure;
@@ -46,6 +47,7 @@ mod imports {
     use ringkeeper::server::log::recovery::restored::finish;
     use ringkeeper::server::log::server_log::Taken;
     use ringkeeper::server::messages::Asked;
+    use ringkeeper::server::messages::{Mode as ServerMode, ToServe};
     use ringkeeper::server::metrics::Summary;
     use ringkeeper::server::metrics::families::Value;
     use ringkeeper::server::serve::auth::java_address;
@@ -54,6 +56,7 @@ mod imports {
     use ringkeeper::server::serve::connections::hear_reloads;
     use ringkeeper::server::serve::heavy::Load;
     use ringkeeper::server::serve::line::Place;
+    use ringkeeper::server::serve::settings::ServeSettings;
     use ringkeeper::server::serve::sys::mi_collect;
     use ringkeeper::server::serve::tickets::Tickets;
     use ringkeeper::server::serve::words::environment;
@@ -63,6 +66,7 @@ mod imports {
     use ringkeeper::server::start::port;
     use ringkeeper::server::supervisor::tell_when_ready;
     use ringkeeper::server::troubles::Troubles;
+    use ringkeeper::server::wiring::ServeEnds;
     use ringkeeper::tls::revocation::Question;
     use ringkeeper::tls::store::Store;
     use storage::lock::LOCK_NAME;

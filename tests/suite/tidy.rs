@@ -108,6 +108,7 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
         "net/",
         "src/data_dir/",
         "src/metrics/",
+        "src/process/dump",
         "src/process/shared",
         "src/proxy/",
         "src/recover/",

@@ -2,7 +2,7 @@
 //! draining flag, and the sessions that rebalancing has disconnected.
 //!
 //! The admin thread decides how many connections to close, and when (`admin/balance`). Each frontend finds them among its
-//! own (`serve/connection/shed.rs`).
+//! own (`frontend/connection/shed.rs`).
 
 use std::collections::HashMap;
 use std::fmt;

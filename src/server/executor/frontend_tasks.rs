@@ -127,7 +127,8 @@ pub(super) async fn serve_shed_orders(roles: Rc<Roles>, orders: RequestChannel<S
     }
 }
 
-/// Handles one node query. Its listing runs to the end even if the caller has given up, unless the tree is replaced.
+/// Handles one node query. Its listing runs to the end even if the caller has given up, unless the tree is replaced,
+/// which discards the listing.
 pub async fn browse(roles: Rc<Roles>, query: NodeQuery, reply: oneshot::Sender<Result<NodeView, Code>>) {
     let tree = roles.frontend().tree_replacements();
     let mut browsing = match roles.serve(Now::read(), |frontend| Browsing::begin(&query, frontend.context())) {

@@ -4,7 +4,7 @@
 //! [`Roles::settle`] then drains the near mailboxes until they are all empty, flushes the replies, and sends the
 //! batches for other executors.
 //!
-//! Invariant: the near mailboxes between serve, replica and link are empty between turns. With one executor, a write is
+//! Invariant: the near mailboxes between frontend, replica and link are empty between turns. With one executor, a write is
 //! therefore prepared in the turn that received it, and answered in the turn that committed it. No role stays borrowed
 //! while another one runs.
 //!
@@ -40,7 +40,7 @@ use timing::{Cause, TurnTimes};
 pub struct Roles {
     frontend: Option<RefCell<Frontend>>,
     replica: Option<RefCell<Replica>>,
-    /// The mailboxes between serve and the replica, if both are on this executor.
+    /// The mailboxes between the frontend and the replica, if both are on this executor.
     from_frontend: Option<Inlet<ToReplica>>,
     from_replica: Option<Inlet<ToFrontend>>,
     links: Option<Rc<Links>>,
@@ -107,10 +107,10 @@ impl Roles {
         self.turn(Cause::Client, now, || act(&mut self.frontend()))
     }
 
-    /// Runs `act` on the serve role, then completes the turn.
+    /// Runs `act` on the frontend, then completes the turn.
     ///
     /// # Panics
-    /// If the serve role is not on this executor.
+    /// If the frontend is not on this executor.
     pub fn serve<R>(&self, now: Now, act: impl FnOnce(&mut Frontend) -> R) -> R {
         self.turn(Cause::Frontend, now, || act(&mut self.frontend()))
     }
@@ -123,12 +123,12 @@ impl Roles {
         self.turn(Cause::Housekeeping, now, || act(&mut self.replica()))
     }
 
-    /// Borrows the serve role without starting a turn.
+    /// Borrows the frontend without starting a turn.
     ///
     /// # Panics
     /// If it is not on this executor.
     pub fn frontend(&self) -> RefMut<'_, Frontend> {
-        self.frontend.as_ref().expect("the serve role is on this executor").borrow_mut()
+        self.frontend.as_ref().expect("the frontend is on this executor").borrow_mut()
     }
 
     /// Borrows the replica without starting a turn.
@@ -139,7 +139,7 @@ impl Roles {
         self.replica.as_ref().expect("the replica is on this executor").borrow_mut()
     }
 
-    /// Whether the serve role is on this executor.
+    /// Whether the frontend is on this executor.
     pub fn has_frontend(&self) -> bool {
         self.frontend.is_some()
     }
@@ -207,14 +207,14 @@ impl Roles {
         }
     }
 
-    /// Lets the replica handle the messages of the local serve role. Returns `false` if there were none.
+    /// Lets the replica handle the messages of the local frontend. Returns `false` if there were none.
     fn drain_to_replica(&self, now: Now) -> bool {
         let Some(messages) = self.from_frontend.as_ref().and_then(Inlet::drain) else { return false };
         handle_all(&mut self.replica(), messages, now);
         true
     }
 
-    /// Lets the serve role handle the messages of the local replica. Returns `false` if there were none.
+    /// Lets the frontend handle the messages of the local replica. Returns `false` if there were none.
     fn drain_to_frontend(&self, now: Now) -> bool {
         let Some(messages) = self.from_replica.as_ref().and_then(Inlet::drain) else { return false };
         let applied = self.frontend().take(messages, now);

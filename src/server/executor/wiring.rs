@@ -29,7 +29,7 @@ pub struct Wiring {
     /// One per frontend.
     to_replica: Vec<MailboxEnds<ToReplica>>,
     to_frontends: Vec<MailboxEnds<ToFrontend>>,
-    /// Carry accepted sockets from the listening core to the others.
+    /// Carry accepted sockets from the listening frontend to the others.
     accepted: Vec<MailboxEnds<IncomingConnection>>,
     to_log: Vec<MailboxEnds<ToLog>>,
     from_log: Vec<MailboxEnds<FromLog>>,
@@ -78,15 +78,15 @@ pub struct Wired {
 
 /// The mailboxes of a frontend.
 pub struct FrontendEnds {
-    /// The core's index.
+    /// The frontend's index.
     pub number: u16,
     /// To the replica.
     pub to_replica: Outlet<ToReplica>,
     /// From the replica.
     pub from_replica: Inlet<ToFrontend>,
-    /// On the listening core: passes accepted sockets to the other cores, in index order.
+    /// On the listening frontend: passes accepted sockets to the other frontends, in index order.
     pub hand_over: Vec<Outlet<IncomingConnection>>,
-    /// On the other cores: receives accepted sockets.
+    /// On the other frontends: receives accepted sockets.
     pub take_over: Option<Inlet<IncomingConnection>>,
 }
 

@@ -97,7 +97,7 @@ impl Authenticator {
         let Ok(SaslRequest { token: Some(token) }) = decode(body) else { return Some(ReaderAction::Close) };
         let sasl = &client.context.settings.auth.sasl;
         match client.conn.login.step(sasl, token) {
-            SaslStep::Judge(exchange, keytab) => {
+            SaslStep::Verify(exchange, keytab) => {
                 let (conn, token, names) = (client.conn.id, token.to_vec(), sasl.names.clone());
                 self.kerberos.submit(VerifyRequest { conn, request, exchange, token, keytab, names });
                 Some(ReaderAction::Wait)
@@ -110,7 +110,7 @@ impl Authenticator {
     pub fn on_verified(&mut self, client: &mut Responder<'_>, result: VerifyResult) {
         client.conn.login = result.exchange.map_or(SaslState::Finished, SaslState::Ticket);
         self.answer_sasl(client, result.request, result.step);
-        client.conn.resume.notify();
+        client.conn.reader.notify();
     }
 
     /// Gives a new connection the identities that its PROXY protocol header states.

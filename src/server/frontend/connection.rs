@@ -1,6 +1,6 @@
 //! A frontend's state for one connection. The socket and its buffers belong to `net`.
 //!
-//! Invariant: a closed connection is removed by its reader task, which `resume` wakes if it is waiting.
+//! Invariant: a closed connection is removed by its reader task, which is woken if it is waiting.
 
 pub mod backpressure;
 pub mod budget;
@@ -158,8 +158,8 @@ pub(crate) struct Conn {
     pub id: ConnId,
     /// The socket, shared with the task that reads it.
     pub link: Rc<dyn ClientLink>,
-    /// Notified when reading may be able to resume.
-    pub resume: Rc<Notify>,
+    /// Wakes the reader task when it may be able to continue.
+    pub reader: Rc<Notify>,
     /// The lifecycle phase.
     pub phase: Phase,
     /// Its session, `NONE` before it has one.
@@ -201,7 +201,7 @@ impl Conn {
         Conn {
             id,
             link,
-            resume: Rc::new(Notify::default()),
+            reader: Rc::new(Notify::default()),
             phase: Phase::Handshake,
             session: SessionId::NONE,
             timeout_ms: 0,
@@ -250,14 +250,14 @@ impl Conn {
     /// Makes the reader task send the remaining replies and close the connection.
     pub fn finish(&mut self) {
         self.phase = Phase::Finished;
-        self.resume.notify();
+        self.reader.notify();
     }
 
     /// Closes the connection without a reply.
     pub fn close(&mut self) {
         self.phase = Phase::Closing;
         self.link.close();
-        self.resume.notify();
+        self.reader.notify();
     }
 
     /// Returns the address at the other end of the TCP connection, which may be a load balancer's.

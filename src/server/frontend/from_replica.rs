@@ -72,7 +72,7 @@ impl Frontend {
         let Frontend { context, conns, output, watches, effects, results, digests, metrics, .. } = self;
         let keeps_results = resume::keeps_results(context, results);
         effects.set_skips_changes(watches.is_empty() && !keeps_results);
-        // Every frontend applies every transaction, but only the first one counts and audits it.
+        // Every frontend applies every transaction, and their metrics and audit lines are added up.
         if context.index == 0 {
             metrics.namespaces.written(&txn.op);
             if let TxnOp::CloseSession { .. } = txn.op {

@@ -64,7 +64,7 @@ pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_gr
     let read_only = conn.knows_read_only.then_some(client.context.mode == Mode::ReadOnly);
     let response = if is_granted {
         (conn.phase, conn.session) = (Phase::Serving, session);
-        conn.resume.notify();
+        conn.reader.notify();
         let (timeout_ms, session_id) = (conn.timeout_ms, session.to_i64());
         ConnectResponse { protocol_version: 0, timeout_ms, session_id, password: Some(&secret), read_only }
     } else {

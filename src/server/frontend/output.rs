@@ -103,7 +103,7 @@ impl Output {
             }
             Ok(Flushed::Underway) => {}
             Ok(Flushed::Remainder) => {
-                Rc::clone(&conn.link).flush_rest(Rc::clone(&conn.resume));
+                Rc::clone(&conn.link).flush_rest(Rc::clone(&conn.reader));
                 self.sending.push(conn.id);
             }
             // The reader task will notice too, and clean up.

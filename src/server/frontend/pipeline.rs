@@ -40,6 +40,12 @@ pub struct RequestContext {
     pub received: Instant,
 }
 
+impl RequestContext {
+    pub(crate) fn is_handshake(&self) -> bool {
+        self.op == Some(OpCode::CreateSession)
+    }
+}
+
 /// The permission to send a connection's next reply.
 #[must_use = "no later request is answered until this one is"]
 pub(crate) struct Turn(RequestContext);
@@ -156,15 +162,15 @@ impl Pipeline {
     }
 
     /// Records a result that needs no transaction, and may overtake earlier commits. Without an `answer`, the request gets
-    /// no reply. Returns the request if it was still waiting.
+    /// no reply, and neither does a handshake. Returns the request if it was still waiting.
     pub fn resolve(&mut self, id: u32, answer: Option<Answer>) -> Option<RequestContext> {
         assert!(!matches!(answer, Some(Answer::Read { is_long: true, .. })), "the totals would change");
         let entry = self.waiting(id)?;
-        entry.wait = answer.map_or(Wait::Forever, Wait::Turn);
+        entry.wait = answer.filter(|_| !entry.request.is_handshake()).map_or(Wait::Forever, Wait::Turn);
         Some(entry.request)
     }
 
-    /// Turns a completed sync into a read.
+    /// Turns a completed sync into a read. It checks no ACL, so it needs no identities.
     pub fn on_synced(&mut self, id: u32) {
         if let Some(Entry { wait: Wait::Sync(_, body), .. }) = self.waiting(id) {
             let body = std::mem::take(body);
@@ -186,7 +192,7 @@ impl Pipeline {
 
     /// Begins the turn of the handshake, which is a connection's first request.
     pub fn on_handshake_result(&mut self) -> Option<Turn> {
-        self.pop_if(|first| first.request.op == Some(OpCode::CreateSession)).map(|(turn, _)| turn)
+        self.pop_if(|first| first.request.is_handshake() && matches!(first.wait, Wait::Result(_))).map(|(turn, _)| turn)
     }
 
     /// Begins the turn of the oldest request, if it waits for nothing else.
@@ -248,7 +254,9 @@ impl Pipeline {
     fn push_entry(&mut self, request: RequestContext, wait: Wait, body_len: usize, is_large: bool) {
         let bytes = |len| u32::try_from(len).unwrap_or(u32::MAX);
         let large_bytes = if is_large { bytes(body_len) } else { 0 };
-        let entry = Entry { request, held_bytes: bytes(size_of::<Entry>() + body_len), large_bytes, wait };
+        // A storm of handshakes must not pause the writes of other clients.
+        let held_bytes = if request.is_handshake() { 0 } else { bytes(size_of::<Entry>() + body_len) };
+        let entry = Entry { request, held_bytes, large_bytes, wait };
         self.count(&entry, Backlog::add_assign);
         self.entries.push_back(entry);
     }

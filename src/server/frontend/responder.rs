@@ -68,7 +68,7 @@ impl Responder<'_> {
     /// Answers the oldest requests until one still has to wait.
     pub fn answer_ready(&mut self) {
         while let Some((turn, answer)) = self.conn.pipeline.next() {
-            self.conn.resume.notify();
+            self.conn.reader.notify();
             work::charge(1);
             match (answer, turn.op) {
                 (Answer::Read { body, identities, .. }, _) => self.answer_read(turn, &body, &identities),
@@ -132,7 +132,7 @@ impl Responder<'_> {
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
         if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
-            self.conn.resume.notify();
+            self.conn.reader.notify();
             self.stats.slow.on_write(*turn, committed, self.context, self.now);
             let (op, zxid) = (turn.op, self.context.zxid());
             match result.header_code() {
@@ -159,7 +159,7 @@ impl Responder<'_> {
         let Some(request) = self.conn.pipeline.resolve(request_id, answer) else { return };
         if is_dropped {
             self.conn.stop_reading();
-        } else if request.op == Some(OpCode::CreateSession) {
+        } else if request.is_handshake() {
             // A handshake has no error reply.
             tracing::warn!(peer = %self.conn.peer(), "cannot create a session: the log's disk is full");
             return self.conn.close();

@@ -1,5 +1,5 @@
 //! Resumes a session that a proxy has moved to this member: restores its watches, and sends the notifications and replies
-//! that it missed. `proto::record::ResumeRequest` describes the request.
+//! that it missed. `proto::record::ResumeRequest` describes the request, which follows the handshake (`handshake.rs`).
 //!
 //! The connection's watches are paused while they are restored, so applied transactions do not fire them. The last request
 //! replays the [`ring`] against them, in slices. In the turn in which the replay reaches the last applied transaction, the

@@ -278,7 +278,7 @@ fn a_closed_connection_detaches_its_session_and_gets_no_notifications() {
     harness.send(&mut watcher, 1, &watch("/a"));
     watcher.replies();
     let reply_to = harness.send_create(&mut writer, 1, "/a");
-    harness.frontend.disconnect(watcher.id);
+    assert!(!harness.frontend.disconnect(watcher.id));
     let Some(ToReplica::Release { origin, session }) = harness.to_replica.pop() else {
         panic!("expected a Detach message");
     };
@@ -364,7 +364,7 @@ fn notifications_that_wait_for_a_flush_are_bounded() {
         assert!(pending <= UNFLUSHED_MAX_BYTES + one_commit_bytes, "{pending} bytes after commit {number}");
     }
     let waiting = watchers.iter().position(|watcher| watcher.link.pending_bytes() > 0).expect("most are not flushed");
-    harness.frontend.disconnect(watchers.swap_remove(waiting).id);
+    assert!(!harness.frontend.disconnect(watchers.swap_remove(waiting).id));
     while harness.frontend.has_unsent() {
         harness.frontend.end_turn();
     }

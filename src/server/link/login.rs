@@ -114,11 +114,11 @@ impl SaslConnection<'_> {
                 false => Ok(()),
             };
         };
-        let judged = match &login.others {
+        let verified = match &login.others {
             MemberVerifier::Users(users) => self.verify_password(users, &first).await,
             MemberVerifier::Tickets(reader) => self.verify_ticket(reader, first).await.map(|()| String::new()),
         };
-        match judged {
+        match verified {
             Ok(last) => self.send(Status::Done, last.as_bytes()).await,
             Err(reason) => {
                 // The peer may be gone. Report why authentication failed, not the send error.

@@ -8,14 +8,13 @@
 //! stalls     the time limits for heartbeats and session expiry during a stall
 //! socket     one established connection: reading, sending and closing
 //! dial       connects to a host
-//! names      DNS lookups, off the executor, and the last known addresses
+//! peers      the hosts of the other members, and the state for authenticating them
 //! listen     the ports that other members connect to
 //! ports      the current addresses of those ports
-//! reason     short descriptions of connection failures
-//! secure     TLS between members
+//! error      why a connection has failed
+//! tls        TLS between members
 //! login      SASL authentication between members
 //! tickets    Kerberos authentication between members
-//! blocking   runs blocking calls on separate threads
 //! messages   the messages between the replica and this role
 //! ```
 

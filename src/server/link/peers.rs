@@ -20,8 +20,8 @@ use sasl::gssapi::GssContext;
 use super::dial::with_handshake_timeout;
 use super::{LinkError, LinkSettings};
 
-/// Concurrent calls to Kerberos. A call can hang long after its caller has timed out.
-const KERBEROS_CALLS_MAX: usize = 32;
+/// Concurrent calls to the resolver, or to Kerberos. A call can hang long after its caller has timed out.
+const BLOCKING_CALLS_MAX: usize = 32;
 /// The shortest and the longest pause between background lookups of the members' hosts.
 const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(1);
 const REFRESH_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -52,11 +52,11 @@ impl Peers {
     pub(super) fn new(settings: LinkSettings, pool: Rc<Pool>) -> Peers {
         Peers {
             hosts: RefCell::default(),
-            names: Resolver::new(settings.names.clone()),
+            names: Resolver::new(ThreadPool::parallel("names", BLOCKING_CALLS_MAX), settings.names.clone()),
             names_outdated: Notify::default(),
             handshakes: Handshakes::default(),
-            ticket_requests: ThreadPool::parallel("tickets", KERBEROS_CALLS_MAX),
-            ticket_checks: ThreadPool::parallel("tickets", KERBEROS_CALLS_MAX),
+            ticket_requests: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
+            ticket_checks: ThreadPool::parallel("tickets", BLOCKING_CALLS_MAX),
             failed_logins: RefCell::new(LogThrottle::of_members()),
             settings,
             pool,

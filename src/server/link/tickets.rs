@@ -39,7 +39,7 @@ impl SaslConnection<'_> {
         let mut exchange = Exchange::default();
         loop {
             let (reader, hosts) = (reader.clone(), self.peers.hosts.borrow().clone());
-            let judge = move || {
+            let verify = move || {
                 let answer = match exchange.step(&reader.keytab, &token) {
                     Ok(GssStep::Known(peer)) if !names_one_of(&peer, &hosts, reader.is_canonical) => {
                         Err(format!("principal {peer} names no host in the member list"))
@@ -48,7 +48,7 @@ impl SaslConnection<'_> {
                 };
                 (exchange, answer)
             };
-            let (next, answer) = self.peers.ticket_checks.run(judge).await.map_err(|error| error.to_string())?;
+            let (next, answer) = self.peers.ticket_checks.run(verify).await.map_err(|error| error.to_string())?;
             exchange = next;
             match answer? {
                 GssStep::Known(_) => return Ok(()),

@@ -11,6 +11,7 @@
 //!
 //! Invariant: a write takes effect at most once. The history of earlier epochs is final once a leader is active, so a
 //! write that is missing from it will never commit. A fence keeps a connection that its client has abandoned from writing.
+//! A ZooKeeper leader logs no fence, so no connection outlives such a leader.
 //!
 //! With `readonlymode.enabled`, a member that finds no leader serves its last state to clients that allow this. After a
 //! restart that is the whole log, as in ZooKeeper. The mode ends as soon as a leader is elected, whether or not that leader

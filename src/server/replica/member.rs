@@ -2,7 +2,8 @@
 //!
 //! Handlers give the peer its inputs here. The resulting actions are queued, and `driver.rs` executes them.
 //!
-//! Invariant: the actions of an input are executed in order, and before those that remain from an earlier one.
+//! Invariant: actions are executed in order, except that those which an action causes come before the remaining ones. An
+//! input that can end the term is its handler's last, because the role changes only when the actions are executed.
 
 pub(super) mod connections;
 mod reconfig;

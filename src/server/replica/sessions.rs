@@ -134,13 +134,9 @@ impl Sessions {
         self.locals.record_closed(session, now);
     }
 
-    /// Keeps only the local owners of a leader that has handed over. It tracked their sessions itself, and must now report
-    /// them. A fence after `committed` may be lost, so the handshakes that wait for one fail.
-    pub fn on_handed_over(&mut self, tracker: &SessionTracker, committed: Zxid) {
+    /// Keeps only the local owners of a leader that has handed over. It must now report their sessions.
+    pub fn on_handed_over(&mut self, tracker: &SessionTracker) {
         self.owners.retain(|_, owner| matches!(owner, Owner::Here(_)));
-        while let Some((_, session, _)) = self.handshakes.pop_back_if(|(zxid, ..)| *zxid > committed) {
-            self.evict(session);
-        }
         self.reported.extend(self.owners.keys().filter_map(|&session| Some((session, tracker.timeout_ms(session)?))));
     }
 

@@ -23,7 +23,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub enum Cause {
     /// A client's requests, or the end of its connection.
     Client,
-    /// Other work of the serve role, such as a long reply or a status query.
+    /// Other work of the frontend, such as a long reply or a status query.
     Frontend,
     /// Replies that earlier turns have left over.
     Replies,

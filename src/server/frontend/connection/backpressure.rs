@@ -174,13 +174,13 @@ impl Backpressure {
             [(PauseCause::Limit, self.is_over_limit(context, true)), (PauseCause::Election, context.is_suspended)];
         for (cause, _) in all.into_iter().filter(|(_, persists)| !persists) {
             let woken = std::mem::take(&mut self.queues[cause as usize]).into_values();
-            woken.for_each(|id| conns.get(id).expect("a removed connection has left its queue").resume.notify());
+            woken.for_each(|id| conns.get(id).expect("a removed connection has left its queue").reader.notify());
         }
         let first = [(PauseCause::Log, are_writes_paused(context)), (PauseCause::Memory, budget.is_short())];
         for (cause, _) in first.into_iter().filter(|(_, persists)| !persists) {
             if let Some(conn) = self.queues[cause as usize].values().next().and_then(|id| conns.get(*id)) {
                 conn.pause.is_called = cause == PauseCause::Log;
-                conn.resume.notify();
+                conn.reader.notify();
             }
         }
     }

@@ -166,7 +166,7 @@ fn totals_cover_exactly_the_live_pipelines() {
     while full.may_start(|| true) {
         full.submit(request(1, Some(OpCode::SetData)), 10, true);
     }
-    other.submit(request(0, Some(OpCode::CreateSession)), 7, false);
+    other.submit(request(0, Some(OpCode::Delete)), 7, false);
     let Backlog { requests, writes, queues, large_bytes, .. } = totals.get();
     assert_eq!((requests, writes, queues, large_bytes), (LEN_MAX, LEN_MAX, 2, 10 * LEN_MAX));
     drop(full);

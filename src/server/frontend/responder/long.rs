@@ -84,7 +84,7 @@ impl Responder<'_> {
             return;
         }
         let (turn, reply) = self.conn.pipeline.take_long_reply().expect("a listed connection has a long reply");
-        self.conn.resume.notify();
+        self.conn.reader.notify();
         match (reply, refusal) {
             (_, Some(code)) => self.reply_code(turn, self.context.zxid(), code.to_i32()),
             (LongReply::MultiRead(reads), None) => {

@@ -97,12 +97,14 @@ impl Driver<'_> {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
             (ServingState::Idle, ended) => self.on_leader_lost(matches!(before, ServingState::Leading { .. }), ended),
             (ServingState::HandingOver, Some(Role::Leader(_, sequencer, _))) => {
-                self.clients.sessions.on_handed_over(sequencer.tracker(), self.db.committed());
+                assert!(self.db.outstanding().len() == self.db.committed_txns().count(), "no write or fence is lost");
+                self.clients.sessions.on_handed_over(sequencer.tracker());
             }
-            (ServingState::HandingOver, Some(Role::Learner(_, waiting))) => {
+            (ServingState::HandingOver, Some(Role::Learner(_, waiting))) if !waiting.is_unfenced() => {
                 waiting.disconnect_all(&self.clients.frontends)
             }
-            (ServingState::HandingOver, _) => {}
+            (ServingState::HandingOver, None) => {}
+            (ServingState::HandingOver, ended) => self.on_leader_lost(false, ended),
             (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
                 assert!(ended.is_none(), "a term ends before the next one begins");
                 let committed = self.member.peer().history().committed();
@@ -146,6 +148,7 @@ impl Driver<'_> {
 
     fn lead(&mut self, term: Term) -> Mode {
         self.db.begin_epoch(Zxid::new(term.epoch, self.state.first_counter));
+        // A leader tracks its clients itself. Entries left over from following would be claimed at the next handover.
         self.clients.sessions.stop_reporting();
         let sequencer = Sequencer::new(self.db, self.state.tick_ms, self.member.clock_read_at().monotonic);
         tracing::info!(sessions = sequencer.tracker().len(), "leading");
