@@ -14,8 +14,8 @@ use crate::peers;
 
 /// The heap size of a real ZooKeeper. Test trees are small, and many servers run in parallel.
 const ZOOKEEPER_HEAP_MIB: u32 = 256;
-/// The logging settings of a Java server: all warnings, plus details of elections and synchronisation.
-const LOGGERS: [&str; 7] = [
+/// The logging settings of a Java server: all warnings, plus details of elections, synchronisation and the end of a term.
+const LOGGERS: [&str; 8] = [
     "defaultLogLevel=warn",
     "showDateTime=true",
     "dateTimeFormat=HH:mm:ss.SSS",
@@ -23,6 +23,7 @@ const LOGGERS: [&str; 7] = [
     "log.org.apache.zookeeper.server.quorum.LearnerHandler=info",
     "log.org.apache.zookeeper.server.quorum.Learner=info",
     "log.org.apache.zookeeper.server.quorum.Follower=info",
+    "log.org.apache.zookeeper.server.quorum.CommitProcessor=info",
 ];
 
 /// A server implementation.

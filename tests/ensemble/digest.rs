@@ -5,7 +5,8 @@
 //! A Java member legitimately reports mismatches while it builds its tree from a fuzzy snapshot: its own at startup, or
 //! the leader's until NEWLEADER. The tree is then in a state that never existed on any member. Such runs are accepted
 //! if they end. So are those that begin as the member ends a term: it applies the rest of its log without waiting for its
-//! commit thread, which may still be applying an earlier transaction.
+//! commit thread, which may still be applying an earlier transaction. A wrong digest in one of those last transactions
+//! therefore goes unnoticed. An observer logs no election, so its mismatches are accepted until the next NEWLEADER.
 
 use super::Ensemble;
 use crate::four_letter;
@@ -22,6 +23,8 @@ const REBUILD_END: &str = "Learner received NEWLEADER message";
 /// The log message with which a member tells its commit thread to stop, and that thread's last message.
 const COMMITS_STOPPING: &str = "CommitProcessor - Shutting down";
 const COMMITS_STOPPED: &str = "CommitProcessor exited loop";
+/// A message of the same logger, which every serving member has logged if the two above can appear.
+const COMMITS_STARTED: &str = "CommitProcessor - Configuring";
 /// The log message that marks a new term.
 const ELECTED: &str = "LEADER ELECTION TOOK";
 /// The name of the counter in `mntr`.
@@ -61,9 +64,13 @@ impl Ensemble {
         for index in 0..self.size() {
             let (member, found) = (self.member(index), self.digest_mismatches(index));
             assert!(found.is_empty(), "member {index} ({}): {}\n{}", member.kind(), found.join("\n"), member.log());
-            if member.kind().is_java() && member.log().contains(MISMATCH_START) {
+            if !member.kind().is_java() {
+                continue;
+            }
+            assert!(member.log().contains(COMMITS_STARTED), "the end of a term is not logged\n{}", member.log());
+            if member.log().contains(MISMATCH_START) {
                 let before = self.digest_mismatch_counts();
-                // The dump opens and closes a session, and both transactions have a digest.
+                // The dump opens and closes a session, and both transactions have a digest, unless the session is local.
                 self.dump(index);
                 assert_eq!(self.digest_mismatch_counts(), before, "the digest mismatches continue\n{}", member.log());
             }
