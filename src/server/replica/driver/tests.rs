@@ -139,6 +139,7 @@ impl Harness {
 
     /// Changes the role as a handover does, without the peer's knowledge.
     fn hand_over(&mut self, next: ServingState) {
+        self.member().is_leader_ringkeeper = true;
         for action in [Action::Pause, Action::Stand(ServingState::HandingOver), Action::Stand(next)] {
             self.driver().run_action(action);
         }
@@ -331,7 +332,11 @@ fn a_former_leader_forwards_its_confirmed_and_unconfirmed_syncs() {
     // The term ends before the replica learns of it, so the next sync is not confirmed.
     bench.member().input(|peer, clock, _| peer.resign(clock, &mut Outbox::new()));
     bench.replica.handle(sync_message(reply_to(12)), now);
+    // A leader hands over when its writes are committed, but it may not have announced them.
+    bench.replica.db.commit(bench.replica.db.prepared());
     bench.hand_over(FOLLOWING);
+    bench.replica.announce(now);
+    assert!(matches!(bench.to_frontends.pop(), Some(ToFrontend::Committed(_))));
     for expected in [11, 12] {
         assert!(bench.to_frontends.pop().is_none(), "the new leader has not answered yet");
         bench.handler().on_synced();
@@ -386,7 +391,6 @@ const TIMEOUT_MS: i32 = 1000;
 /// Returns a follower of member 2. The test acts as the leader.
 fn follower() -> Harness {
     let mut bench = Harness::new(THREE, LocalSessions::Never, None);
-    bench.member().is_leader_ringkeeper = true;
     bench.hand_over(FOLLOWING);
     bench
 }
