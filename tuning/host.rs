@@ -151,11 +151,11 @@ pub fn raise_limits(executors: usize, descriptors_wanted: u64) -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Returns the requirements that `facts` do not meet.
-pub fn evaluate(facts: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
-    let mut findings = drivers::evaluate(facts, needs);
-    findings.extend(check_descriptors(facts, needs));
-    findings.extend(facts.directories.iter().filter_map(check_directory));
+/// Returns the requirements that `host` do not meet.
+pub fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
+    let mut findings = drivers::evaluate(host, needs);
+    findings.extend(check_descriptors(host, needs));
+    findings.extend(host.directories.iter().filter_map(check_directory));
     findings
 }
 
@@ -180,8 +180,8 @@ pub fn descriptors_wanted(needs: &HostRequirements) -> u64 {
     needs.connections_max.map_or(CONNECTIONS_EXPECTED, u64::from) + descriptors_reserved(needs)
 }
 
-fn check_descriptors(facts: &HostFacts, needs: &HostRequirements) -> Option<Finding> {
-    let allowed = facts.descriptors?;
+fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Finding> {
+    let allowed = host.descriptors?;
     let wanted = descriptors_wanted(needs);
     if allowed >= wanted {
         return None;

@@ -59,14 +59,14 @@ impl Machine {
 
     /// Parses the kernel's files. Missing or invalid data falls back to the simplest topology: one core per CPU, one
     /// cache, one node and no quota.
-    pub fn from_facts(facts: &TopologyFiles) -> Machine {
-        let mut allowed = facts.allowed.clone();
+    pub fn from_facts(files: &TopologyFiles) -> Machine {
+        let mut allowed = files.allowed.clone();
         if allowed.is_empty() {
             allowed.push(0);
         }
         let cpus = allowed.iter().enumerate().map(|(index, &id)| {
-            let texts = facts.cpus.get(index).cloned().unwrap_or_default();
-            let node = facts.nodes.iter().find(|(_, list)| parse_cpu_list(list).contains(&id));
+            let texts = files.cpus.get(index).cloned().unwrap_or_default();
+            let node = files.nodes.iter().find(|(_, list)| parse_cpu_list(list).contains(&id));
             Cpu {
                 id,
                 core: parse_cpu_list(&texts.siblings).first().copied().unwrap_or(id),
@@ -74,7 +74,7 @@ impl Machine {
                 node: node.map_or(0, |(number, _)| *number),
             }
         });
-        Machine::new(cpus.collect(), parse_quota(&facts.cpu_max))
+        Machine::new(cpus.collect(), parse_quota(&files.cpu_max))
     }
 
     /// Creates a machine with these CPUs. `quota_cpus` is the cgroup's quota in whole CPUs, if it has one.

@@ -69,9 +69,9 @@ async fn request(client: &Client, session: i64, is_dry_run: bool) -> Result<(i64
 
 /// Returns the address and the member of a session's client. Warns about the members that might have it otherwise.
 async fn find_connection(cli: &Cli, session: i64) -> Option<(String, Option<i64>)> {
-    let mut survey = MemberSurvey::new(cli);
-    let reports = survey.ask(session).await;
-    survey.close().await;
+    let mut query = MemberSurvey::new(cli);
+    let reports = query.ask(session).await;
+    query.close().await;
     let found = reports.iter().find_map(|report| {
         let client = report.clients.iter().find(|client| client.session == session.cast_unsigned())?;
         Some((client.address.clone(), report.id))

@@ -354,8 +354,8 @@ async fn replace(client: &Client, path: &str, record: &ZnodeRecord, force: bool)
     if node.stat.ephemeral_owner != 0 {
         return Err(format!("{path} already exists as an ephemeral node, which would vanish with its session").into());
     }
-    let asked = Request::GetAcl(GetAclRequest { path: path.into() });
-    let Some(reply) = client.read(&asked, path).await.map_err(about)? else { return Ok(None) };
+    let get_acl = Request::GetAcl(GetAclRequest { path: path.into() });
+    let Some(reply) = client.read(&get_acl, path).await.map_err(about)? else { return Ok(None) };
     let acl: GetAclResponse<'_> = decoded(&reply.record, path).map_err(about)?;
     let is_same_data = node.data == record.data.as_deref().unwrap_or_default();
     let final_acl = |acl: &[Acl<'_>]| acl.iter().filter(|entry| !is_staged(entry)).map(acl_text).collect::<Vec<_>>();

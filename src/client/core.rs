@@ -105,7 +105,7 @@ struct PendingRequest {
 
 impl PendingRequest {
     fn end(self, outcome: Result<Reply, Failure>) -> Option<Action> {
-        self.id.map(|ticket| Action::Answer(ticket, outcome))
+        self.id.map(|request_id| Action::Answer(request_id, outcome))
     }
 }
 
@@ -172,8 +172,8 @@ impl Core {
 
     /// Returns whether `path` has a watch of a kind that is not in `kinds`, or a pending request may set one.
     pub(crate) fn has_other_watch(&self, kinds: &[WatchKind], path: &str) -> bool {
-        let pending = self.sent.iter().map(|(.., asked)| asked).chain(self.unsent.iter().map(|(_, asked)| asked));
-        let mut effects = pending.filter_map(|asked| asked.watch.as_deref()).filter(|(_, other)| **other == *path);
+        let pending = self.sent.iter().map(|(.., entry)| entry).chain(self.unsent.iter().map(|(_, entry)| entry));
+        let mut effects = pending.filter_map(|entry| entry.watch.as_deref()).filter(|(_, other)| **other == *path);
         self.watches.has_other(kinds, path)
             || effects.any(|(effect, _)| matches!(effect, WatchEffect::Sets(kind) if !kinds.contains(kind)))
     }
@@ -199,33 +199,33 @@ impl Core {
     /// # Panics
     /// If [`has_room`](Core::has_room) is false.
     pub fn submit(&mut self, request: &Request<'_>, now: Millis, out: &mut Vec<Action>) -> RequestId {
-        let ticket = self.next_request_id();
+        let request_id = self.next_request_id();
         if self.phase == Phase::Ended {
-            out.push(Action::Answer(ticket, Err(Failure::SessionLost)));
-            return ticket;
+            out.push(Action::Answer(request_id, Err(Failure::SessionLost)));
+            return request_id;
         }
         let frame = framed(0, request);
         let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
         if self.size_limit.rejects(len) {
-            out.push(Action::Answer(ticket, Err(Failure::Code(REQUEST_TOO_LARGE))));
-            return ticket;
+            out.push(Action::Answer(request_id, Err(Failure::Code(REQUEST_TOO_LARGE))));
+            return request_id;
         }
         let is_last = *request == Request::CloseSession;
         if is_last {
             self.lease.give_up();
         }
         let watch = effect_of(request).map(Box::new);
-        let asked = PendingRequest {
-            id: Some(ticket),
+        let entry = PendingRequest {
+            id: Some(request_id),
             watch,
             closes_session: is_last,
             is_record_wanted: true,
             len,
             reach: Reach::of(request),
         };
-        self.unsent.push_back((frame, asked));
+        self.unsent.push_back((frame, entry));
         self.send_waiting(now, out);
-        ticket
+        request_id
     }
 
     /// Like [`submit`](Core::submit), for an encoded frame that sets no watch and whose reply body is not needed.
@@ -237,9 +237,9 @@ impl Core {
     /// Like `submit`, and if the session has ended.
     pub fn submit_frame(&mut self, frame: &mut [u8], now: Millis) -> (RequestId, bool) {
         assert!(self.phase != Phase::Ended, "a frame was submitted after the session ended");
-        let ticket = self.next_request_id();
-        let asked = PendingRequest {
-            id: Some(ticket),
+        let request_id = self.next_request_id();
+        let entry = PendingRequest {
+            id: Some(request_id),
             watch: None,
             closes_session: false,
             is_record_wanted: false,
@@ -250,12 +250,12 @@ impl Core {
         if is_served {
             let xid = self.take_xid();
             set_xid(frame, xid);
-            self.sent.push_back((xid, now, asked));
+            self.sent.push_back((xid, now, entry));
             self.last_sent = now;
         } else {
-            self.unsent.push_back((frame.to_vec(), asked));
+            self.unsent.push_back((frame.to_vec(), entry));
         }
-        (ticket, is_served)
+        (request_id, is_served)
     }
 
     fn next_request_id(&mut self) -> RequestId {
@@ -298,10 +298,10 @@ impl Core {
     }
 
     /// Cancels a request: its reply is discarded, and if it has not been sent yet it never will be.
-    pub fn forget(&mut self, ticket: RequestId) {
-        self.unsent.retain(|(_, asked)| asked.id != Some(ticket));
-        let sent = self.sent.iter_mut().find(|(_, _, asked)| asked.id == Some(ticket));
-        sent.into_iter().for_each(|(_, _, asked)| asked.id = None);
+    pub fn forget(&mut self, request_id: RequestId) {
+        self.unsent.retain(|(_, entry)| entry.id != Some(request_id));
+        let sent = self.sent.iter_mut().find(|(_, _, entry)| entry.id == Some(request_id));
+        sent.into_iter().for_each(|(_, _, entry)| entry.id = None);
     }
 
     /// Ends the session without telling a server, unless it has already ended.
@@ -314,7 +314,7 @@ impl Core {
 
     /// Called when the connection is lost or the connection attempt fails.
     pub fn on_closed(&mut self, now: Millis, out: &mut Vec<Action>) {
-        self.size_limit.on_loss(self.sent.iter().map(|(_, _, asked)| asked.len).max().unwrap_or(0));
+        self.size_limit.on_loss(self.sent.iter().map(|(_, _, entry)| entry.len).max().unwrap_or(0));
         self.reconnect(now, out);
     }
 
@@ -327,7 +327,7 @@ impl Core {
             out.push(Action::Become(State::Suspended));
         }
         let sent = std::mem::take(&mut self.sent);
-        out.extend(sent.into_iter().filter_map(|(_, _, asked)| asked.end(Err(Failure::ConnectionLoss))));
+        out.extend(sent.into_iter().filter_map(|(_, _, entry)| entry.end(Err(Failure::ConnectionLoss))));
         (self.pinged, self.writable_probe) = (None, None);
         let rest_ms = if self.servers.is_round_over() { self.config.rest_ms } else { 0 };
         self.phase = Phase::Backoff(now.plus(rest_ms));
@@ -397,19 +397,19 @@ impl Core {
             xid::AUTH | xid::SET_WATCHES => {}
             xid => {
                 self.sent.front().filter(|(sent, ..)| *sent == xid)?;
-                let (_, at, asked) = self.sent.pop_front()?;
+                let (_, at, entry) = self.sent.pop_front()?;
                 self.last_zxid_seen = self.last_zxid_seen.max(header.zxid);
-                self.note_answer(asked.reach.answered(header.err, record), at, now);
-                self.size_limit.on_answer(asked.len);
-                self.on_answer(asked, header, record, out);
+                self.note_answer(entry.reach.answered(header.err, record), at, now);
+                self.size_limit.on_answer(entry.len);
+                self.on_answer(entry, header, record, out);
             }
         }
         self.send_waiting(now, out);
         Some(())
     }
 
-    fn on_answer(&mut self, asked: PendingRequest, header: ReplyHeader, record: &[u8], out: &mut Vec<Action>) {
-        match asked.watch.as_deref() {
+    fn on_answer(&mut self, entry: PendingRequest, header: ReplyHeader, record: &[u8], out: &mut Vec<Action>) {
+        match entry.watch.as_deref() {
             Some((WatchEffect::Sets(WatchKind::Exist), path)) if header.err == 0 => {
                 self.watches.add(WatchKind::Data, path)
             }
@@ -422,11 +422,11 @@ impl Core {
             }
             _ => {}
         }
-        let record = if asked.is_record_wanted { record } else { &[] };
+        let record = if entry.is_record_wanted { record } else { &[] };
         let reply = || Reply { zxid: header.zxid, record: record.to_vec() };
         let outcome = if header.err == 0 { Ok(reply()) } else { Err(Failure::Code(header.err)) };
-        let is_last = asked.closes_session;
-        out.extend(asked.end(outcome));
+        let is_last = entry.closes_session;
+        out.extend(entry.end(outcome));
         if is_last {
             out.push(Action::Close);
             self.end(State::Closed, out);
@@ -444,12 +444,12 @@ impl Core {
 
     fn send_waiting(&mut self, now: Millis, out: &mut Vec<Action>) {
         let Phase::Serving(_) = self.phase else { return };
-        while let Some((mut frame, mut asked)) = self.unsent.pop_front() {
-            self.lease.on_send(&mut asked.reach);
+        while let Some((mut frame, mut entry)) = self.unsent.pop_front() {
+            self.lease.on_send(&mut entry.reach);
             let xid = self.take_xid();
             set_xid(&mut frame, xid);
             out.push(Action::Send(frame));
-            self.sent.push_back((xid, now, asked));
+            self.sent.push_back((xid, now, entry));
             self.last_sent = now;
         }
     }
@@ -467,16 +467,16 @@ impl Core {
         }
         self.watches.clear();
         let unsent = std::mem::take(&mut self.unsent);
-        out.extend(unsent.into_iter().filter_map(|(_, asked)| asked.end(Err(Failure::SessionLost))));
+        out.extend(unsent.into_iter().filter_map(|(_, entry)| entry.end(Err(Failure::SessionLost))));
     }
 
     fn end(&mut self, state: State, out: &mut Vec<Action>) {
         self.phase = Phase::Ended;
         self.established = None;
-        let sent = std::mem::take(&mut self.sent).into_iter().map(|(_, _, asked)| asked);
-        let unsent = std::mem::take(&mut self.unsent).into_iter().map(|(_, asked)| asked);
+        let sent = std::mem::take(&mut self.sent).into_iter().map(|(_, _, entry)| entry);
+        let unsent = std::mem::take(&mut self.unsent).into_iter().map(|(_, entry)| entry);
         let left: Vec<PendingRequest> = sent.chain(unsent).collect();
-        out.extend(left.into_iter().filter_map(|asked| asked.end(Err(Failure::SessionLost))));
+        out.extend(left.into_iter().filter_map(|entry| entry.end(Err(Failure::SessionLost))));
         out.push(Action::Become(state));
     }
 

@@ -90,7 +90,7 @@ pub struct ReconfigPreview {
     /// The next configuration, or why the change is invalid.
     next: Result<EnsembleConfig, ChangeError>,
     /// `None` if no leader reported the members' status.
-    survey: Option<LeaderReport>,
+    leader_report: Option<LeaderReport>,
     objections: PreflightErrors,
 }
 
@@ -263,17 +263,17 @@ pub fn query_leader(servers: &[Address], now: &EnsembleConfig) -> Option<LeaderR
 /// Parses the members' status from a leader's `mntr` output. Returns `None` if the server is not a leader.
 fn parse_leader_report(text: &str) -> Option<LeaderReport> {
     let mut values = text.lines().filter_map(|line| line.split_once('\t'));
-    let facts: BTreeMap<&str, &str> = values.by_ref().collect();
-    let leader = facts.get("zk_leader_id").filter(|_| facts.get("zk_server_state") == Some(&"leader"))?;
+    let metrics: BTreeMap<&str, &str> = values.by_ref().collect();
+    let leader = metrics.get("zk_leader_id").filter(|_| metrics.get("zk_server_state") == Some(&"leader"))?;
     let mut others = BTreeMap::new();
-    for (key, state) in &facts {
+    for (key, state) in &metrics {
         let id = key.strip_prefix("zk_member_").and_then(|rest| rest.strip_suffix("_state"));
         let Some(id) = id.and_then(|id| id.parse().ok()) else { continue };
-        let lag = facts.get(&*format!("zk_member_{id}_lag_zxids")).and_then(|lag| lag.parse().ok());
+        let lag = metrics.get(&*format!("zk_member_{id}_lag_zxids")).and_then(|lag| lag.parse().ok());
         others.insert(Sid::new(id), ReportedMember { state: (*state).into(), lag_zxids: lag.unwrap_or(u64::MAX) });
     }
     // A Java leader does not report on other members.
-    let is_ringkeeper = facts.get("zk_version").is_some_and(|version| version.contains("ringkeeper"));
+    let is_ringkeeper = metrics.get("zk_version").is_some_and(|version| version.contains("ringkeeper"));
     (is_ringkeeper || !others.is_empty()).then_some(LeaderReport { leader: Sid::new(leader.parse().ok()?), others })
 }
 
@@ -283,11 +283,11 @@ impl ReconfigPreview {
         now: EnsembleConfig,
         change: &MembershipChange<'_>,
         voters_min: usize,
-        survey: Option<LeaderReport>,
+        leader_report: Option<LeaderReport>,
         objections: PreflightErrors,
     ) -> ReconfigPreview {
         let next = change.apply(&now, now.version(), voters_min).map(|next| EnsembleConfig::clone(&next));
-        ReconfigPreview { now, next, survey, objections }
+        ReconfigPreview { now, next, leader_report, objections }
     }
 
     /// Predicts the result of the change, as far as it can be known.
@@ -305,7 +305,7 @@ impl ReconfigPreview {
             _ if quorum == Some(false) => refused(&Code::NewConfigNoQuorum.to_i32()),
             Some(code) => refused(code),
             None if quorum == Some(true) => ReconfigPrediction::Accepted,
-            None if self.survey.is_some() => {
+            None if self.leader_report.is_some() => {
                 ReconfigPrediction::Unknown("The change succeeds if the lagging members catch up in time".to_owned())
             }
             None => ReconfigPrediction::Unknown(
@@ -319,11 +319,11 @@ impl ReconfigPreview {
     /// Returns whether a quorum of the next configuration is synced, or `None` if that is unknown. Current observers
     /// are not counted.
     fn has_quorum(&self, next: &EnsembleConfig) -> Option<bool> {
-        let survey = self.survey.as_ref()?;
+        let leader_report = self.leader_report.as_ref()?;
         let observes = |sid| self.now.member(sid).is_some_and(|spec| spec.is_observer);
         let is_quorum = |states: &[&str]| {
-            let is_seen = |sid| survey.others.get(&sid).is_some_and(|seen| states.contains(&&*seen.state));
-            next.verifier().is_quorum(|sid| sid == survey.leader || !observes(sid) && is_seen(sid))
+            let is_seen = |sid| leader_report.others.get(&sid).is_some_and(|seen| states.contains(&&*seen.state));
+            next.verifier().is_quorum(|sid| sid == leader_report.leader || !observes(sid) && is_seen(sid))
         };
         match (is_quorum(&["up"]), is_quorum(&["up", "lagging"])) {
             (true, _) => Some(true),
@@ -344,8 +344,8 @@ impl ReconfigPreview {
             (Some(before), Some(after)) if before != after => "changes its address".to_owned(),
             (_, spec) => format!("stays and {}", spec.map_or("is removed", role)),
         };
-        let state = self.survey.as_ref().map(|survey| match survey.others.get(&sid) {
-            _ if sid == survey.leader => "is the current leader".to_owned(),
+        let state = self.leader_report.as_ref().map(|leader_report| match leader_report.others.get(&sid) {
+            _ if sid == leader_report.leader => "is the current leader".to_owned(),
             Some(seen) if &*seen.state == "down" => "is not connected".to_owned(),
             Some(seen) if seen.is_caught_up() => format!("is synced, {} transactions behind", seen.lag_zxids),
             Some(seen) => format!("has not caught up: {}, {} transactions behind", seen.state, seen.lag_zxids),
@@ -390,7 +390,7 @@ impl ReconfigPreview {
                 tolerated_failures(&self.now)
             )?;
         }
-        if self.survey.as_ref().is_some_and(|survey| !next.voters().contains(&survey.leader)) {
+        if self.leader_report.as_ref().is_some_and(|leader_report| !next.voters().contains(&leader_report.leader)) {
             writeln!(f, "The leader would hand over to another member.")?;
         }
         Ok(())
@@ -404,12 +404,18 @@ mod tests {
     const NOW: &str =
         "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3\nversion=5";
 
-    fn survey(mntr: &str) -> Option<LeaderReport> {
+    fn leader_report(mntr: &str) -> Option<LeaderReport> {
         parse_leader_report(&format!("zk_server_state\tleader\nzk_leader_id\t3\n{mntr}"))
     }
 
     fn outlook(change: MembershipChange<'_>, mntr: &str) -> ReconfigPreview {
-        ReconfigPreview::new(EnsembleConfig::parse(NOW).unwrap(), &change, 2, survey(mntr), PreflightErrors::default())
+        ReconfigPreview::new(
+            EnsembleConfig::parse(NOW).unwrap(),
+            &change,
+            2,
+            leader_report(mntr),
+            PreflightErrors::default(),
+        )
     }
 
     fn is_refused(outlook: &ReconfigPreview) -> bool {
@@ -422,7 +428,7 @@ mod tests {
     #[test]
     fn only_a_leader_reports_on_other_members() {
         assert_eq!(parse_leader_report("zk_server_state\tfollower\nzk_leader_id\t3"), None);
-        let told = survey(TWO_UP).unwrap();
+        let told = leader_report(TWO_UP).unwrap();
         assert_eq!((told.leader, told.others.len()), (Sid::new(3), 2));
         assert_eq!(told.others[&Sid::new(2)].lag_zxids, 1);
     }
@@ -489,7 +495,7 @@ mod tests {
         let wish =
             MembershipChange { joining: Some("server.4=d:1:2;3"), leaving: Some("1,2"), ..MembershipChange::default() };
         let outlook =
-            ReconfigPreview::new(now, &wish, 2, survey("zk_member_4_state\tup\n"), PreflightErrors::default());
+            ReconfigPreview::new(now, &wish, 2, leader_report("zk_member_4_state\tup\n"), PreflightErrors::default());
         assert!(is_refused(&outlook), "{outlook}");
     }
 }

@@ -66,7 +66,7 @@ pub async fn survey<T: Send + 'static>(
     servers: &[Address],
     ask: impl Fn(&Address) -> io::Result<T> + Clone + Send + 'static,
 ) -> Vec<io::Result<T>> {
-    let asked: Vec<_> = servers
+    let receivers: Vec<_> = servers
         .iter()
         .map(|server| {
             let (sender, receiver) = oneshot::channel();
@@ -76,7 +76,7 @@ pub async fn survey<T: Send + 'static>(
         })
         .collect();
     let mut answers = Vec::new();
-    for receiver in asked {
+    for receiver in receivers {
         answers.push(match receiver {
             Ok(receiver) => {
                 receiver.await.unwrap_or_else(|_| Err(io::Error::other("the query thread exited without a result")))
@@ -159,20 +159,20 @@ impl ClientConnectionStats {
 
 /// Parses a line such as ` /127.0.0.1:50328[1](queued=0,recved=1,…)`.
 fn client(line: &str) -> Option<ClientConnectionStats> {
-    let (before, facts) = line.trim().trim_start_matches('/').split_once('(')?;
+    let (before, attributes) = line.trim().trim_start_matches('/').split_once('(')?;
     let (address, _) = before.rsplit_once('[')?;
-    let facts: BTreeMap<&str, &str> =
-        facts.trim_end_matches(')').split(',').filter_map(|fact| fact.split_once('=')).collect();
-    let fact = |name| facts.get(name).copied();
-    let session = fact("sid").and_then(|sid| u64::from_str_radix(sid.trim_start_matches("0x"), 16).ok());
+    let attributes: BTreeMap<&str, &str> =
+        attributes.trim_end_matches(')').split(',').filter_map(|attribute| attribute.split_once('=')).collect();
+    let attribute = |name| attributes.get(name).copied();
+    let session = attribute("sid").and_then(|sid| u64::from_str_radix(sid.trim_start_matches("0x"), 16).ok());
     Some(ClientConnectionStats {
         address: address.to_owned(),
         session: session.unwrap_or_default(),
-        received: number(fact("recved")),
-        queued: number(fact("queued")),
-        timeout_ms: number(fact("to")),
-        last_op: fact("lop").unwrap_or_default().to_owned(),
-        latency_max_ms: number(fact("maxlat")),
+        received: number(attribute("recved")),
+        queued: number(attribute("queued")),
+        timeout_ms: number(attribute("to")),
+        last_op: attribute("lop").unwrap_or_default().to_owned(),
+        latency_max_ms: number(attribute("maxlat")),
     })
 }
 
@@ -185,8 +185,8 @@ pub(crate) fn parse_member_list(response: &str) -> Option<(Sid, EnsembleConfig)>
 /// Fuzz target: parses arbitrary bytes as four-letter command output, which must not panic.
 pub fn fuzz_survey(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let facts = ServerStats::read(&text, &text, &text);
-    assert!(facts.monitored.len() <= text.lines().count(), "each value needs at least one line");
+    let attributes = ServerStats::read(&text, &text, &text);
+    assert!(attributes.monitored.len() <= text.lines().count(), "each value needs at least one line");
     text.lines().filter_map(client).for_each(drop);
     drop(parse_member_list(&text));
 }
@@ -199,10 +199,13 @@ mod tests {
     fn statistics_are_parsed_from_server_output() {
         let summary = "Zookeeper version: 3.9.5-abc, built on 2024\nLatency min/avg/max: 0/0.7143/18\nReceived: 372\n\
                        Sent: 397\nConnections: 1\nOutstanding: 0\nZxid: 0x2000000ca\nMode: leader\nNode count: 31\n";
-        let facts = ServerStats::read(summary, "zk_global_sessions\t4\n", "datadir_size: 10\nlogdir_size: 32\n");
-        assert_eq!((facts.mode.as_str(), facts.version.as_str(), facts.zxid), ("leader", "3.9.5-abc", 0x2_0000_00ca));
-        assert_eq!((facts.latency_ms, facts.received, facts.nodes), ((0.7143, 18), 372, 31));
-        assert_eq!((facts.monitored["global_sessions"].as_str(), facts.disk_bytes), ("4", Some(42)));
+        let attributes = ServerStats::read(summary, "zk_global_sessions\t4\n", "datadir_size: 10\nlogdir_size: 32\n");
+        assert_eq!(
+            (attributes.mode.as_str(), attributes.version.as_str(), attributes.zxid),
+            ("leader", "3.9.5-abc", 0x2_0000_00ca)
+        );
+        assert_eq!((attributes.latency_ms, attributes.received, attributes.nodes), ((0.7143, 18), 372, 31));
+        assert_eq!((attributes.monitored["global_sessions"].as_str(), attributes.disk_bytes), ("4", Some(42)));
         assert_eq!(ServerStats::read("", "", "").mode, "");
     }
 

@@ -58,12 +58,12 @@ impl SessionPool {
         let answer = session.request(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL)).await?;
         let place = record::<CreateResponse<'_>>(&answer)?.path.into_owned();
         while let Some(before) = self.predecessor(session, &place).await? {
-            let told = session.watch(&before);
+            let notified = session.watch(&before);
             // getData sets no watch on a znode that is already deleted, so no event would arrive.
             if session.request(&get(before.clone(), true)).await?.code != 0 {
                 session.notify_watchers(&before);
             }
-            told.await.map_err(|_| Lost)?;
+            notified.await.map_err(|_| Lost)?;
         }
         self.count(Operation::Lock, due, 0, Instant::now());
         session.request(&delete(place)).await.map(drop)
@@ -111,20 +111,20 @@ impl SessionPool {
     /// Sets the watch on each watcher session.
     async fn set_watches(&self) -> Result<Vec<oneshot::Receiver<()>>, Lost> {
         let watched = self.watched();
-        let (told, asked): (Vec<_>, Vec<_>) = self
+        let (notified, replies): (Vec<_>, Vec<_>) = self
             .audience_sessions()
             .map(|session| {
-                let (told, asked) = (session.watch(&watched), session.post(&get(watched.clone(), true)));
+                let (notified, replies) = (session.watch(&watched), session.post(&get(watched.clone(), true)));
                 session.flush();
-                (told, asked)
+                (notified, replies)
             })
             .unzip();
-        for answer in asked {
+        for answer in replies {
             if answer.await?.code != 0 {
                 return Err(Lost);
             }
         }
-        Ok(told)
+        Ok(notified)
     }
 
     /// Sets the initial watches for `Operation::Notify`.

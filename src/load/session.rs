@@ -216,13 +216,13 @@ impl Session {
                 session.step(&mut inbox, |_, _, _| {}).await?;
             }
         };
-        let asked = async {
+        let submitted = async {
             let lost = |_| io::Error::from(io::ErrorKind::ConnectionReset);
             let code = session.request(request).await.map_err(lost)?.code;
             session.request(&Request::CloseSession).await.map_err(lost)?;
             Ok(code)
         };
-        future::or(asked, heard).await
+        future::or(submitted, heard).await
     }
 
     /// Returns the number of outstanding requests.
@@ -255,20 +255,20 @@ impl Session {
         let frame = &mut *self.frame.borrow_mut();
         frame.clear();
         template.append(frame, sent.task.node, value);
-        let (ticket, is_served) = self.core.borrow_mut().submit_frame(frame, millis(sent.due));
+        let (request_id, is_served) = self.core.borrow_mut().submit_frame(frame, millis(sent.due));
         match &*self.connection.borrow() {
             Some(connection) if is_served => connection.outbox().raw(frame),
             _ => self.unsent_bytes.update(|bytes| bytes + frame.len()),
         }
-        self.outstanding.borrow_mut().push_back((ticket, Recipient::Load(sent)));
+        self.outstanding.borrow_mut().push_back((request_id, Recipient::Load(sent)));
     }
 
     /// Queues any request, and returns a future for its reply.
     pub fn post(&self, request: &Request<'_>) -> impl Future<Output = Result<RawReply, Lost>> + use<> {
         let (sender, receiver) = oneshot::channel();
         let mut actions = Vec::new();
-        let ticket = self.core.borrow_mut().submit(request, millis(Instant::now()), &mut actions);
-        self.outstanding.borrow_mut().push_back((ticket, Recipient::Caller(sender)));
+        let request_id = self.core.borrow_mut().submit(request, millis(Instant::now()), &mut actions);
+        self.outstanding.borrow_mut().push_back((request_id, Recipient::Caller(sender)));
         self.run_actions(&mut actions, Instant::now(), &mut |_, _, _| {});
         async move { receiver.await.map_err(|_| Lost) }
     }
@@ -420,7 +420,7 @@ impl Session {
                     }
                 }
                 Action::Close => self.hang_up(),
-                Action::Answer(ticket, outcome) => self.answer(ticket, outcome, now, ended),
+                Action::Answer(request_id, outcome) => self.answer(request_id, outcome, now, ended),
                 Action::Event(event) => self.notify_watchers(&event.path),
                 Action::Become(State::Connected { .. }) => {
                     self.unsent_bytes.set(0);
@@ -449,14 +449,14 @@ impl Session {
 
     fn answer(
         &self,
-        ticket: RequestId,
+        request_id: RequestId,
         outcome: Result<Reply, Failure>,
         now: Instant,
         ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) {
         let (first, waiting) =
             self.outstanding.borrow_mut().pop_front().expect("every reply has an outstanding request");
-        assert!(first == ticket, "replies arrive in request order");
+        assert!(first == request_id, "replies arrive in request order");
         let code = match &outcome {
             Ok(_) => Some(0),
             Err(Failure::Code(code)) => Some(*code),

@@ -412,14 +412,14 @@ impl SessionPool {
         let window = (FILL_WINDOW * self.active_count).min(FILL_BYTES / value_len.max(1)).max(1);
         loop {
             let sessions = self.clients[..self.active_count].iter().map(|client| &client.session);
-            let asked = requests.by_ref().take(window).zip(sessions.clone().cycle());
-            let asked: Vec<_> = asked.map(|(request, session)| session.post(&request)).collect();
-            if asked.is_empty() {
+            let posted = requests.by_ref().take(window).zip(sessions.clone().cycle());
+            let posted: Vec<_> = posted.map(|(request, session)| session.post(&request)).collect();
+            if posted.is_empty() {
                 return Ok(());
             }
             sessions.for_each(|session| session.flush());
             with_timeout(async {
-                for answer in asked {
+                for answer in posted {
                     match answer.await?.code {
                         // An ephemeral znode is already gone if its session has expired.
                         0 | NO_NODE => {}

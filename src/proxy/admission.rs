@@ -1,6 +1,6 @@
 //! Counts client connections, in total, per thread and per address. These counts are all that the threads share.
 //!
-//! Invariant: a connection is counted for exactly as long as its [`Ticket`] exists.
+//! Invariant: a connection is counted for exactly as long as its [`Permit`] exists.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ struct Counts {
 }
 
 /// One counted connection.
-pub struct Ticket {
+pub struct Permit {
     admission: Arc<Admission>,
     /// The thread that serves the connection.
     pub thread: usize,
@@ -38,14 +38,14 @@ impl Admission {
     }
 
     /// Counts a connection on the thread that has the fewest, unless the total has reached the limit.
-    pub fn admit(self: &Arc<Self>, configured: Option<u32>) -> Option<Ticket> {
+    pub fn admit(self: &Arc<Self>, configured: Option<u32>) -> Option<Permit> {
         let by_thread = &mut self.counts().by_thread;
         if by_thread.iter().sum::<usize>() >= self.limit(configured) {
             return None;
         }
         let (thread, count) = by_thread.iter_mut().enumerate().min_by_key(|(_, count)| **count)?;
         *count += 1;
-        Some(Ticket { admission: Arc::clone(self), thread, address: None })
+        Some(Permit { admission: Arc::clone(self), thread, address: None })
     }
 
     /// Returns the number of connections of each thread.
@@ -58,7 +58,7 @@ impl Admission {
     }
 }
 
-impl Ticket {
+impl Permit {
     /// Counts the connection for its address, and returns whether that is within `limit`. 0 means no limit.
     pub fn claim(&mut self, address: IpAddr, limit: u32) -> bool {
         let mut counts = self.admission.counts();
@@ -69,7 +69,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut counts = self.admission.counts();
         counts.by_thread[self.thread] -= 1;

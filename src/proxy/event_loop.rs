@@ -12,7 +12,7 @@ use futures_channel::oneshot;
 use net::listener::{Accepted, ListenOptions, Listener};
 use runtime::Task;
 
-use crate::admission::{Admission, Ticket};
+use crate::admission::{Admission, Permit};
 use crate::config::Config;
 use crate::core::Status;
 use crate::greeting;
@@ -31,7 +31,7 @@ const FALL_BACK_AFTER: Duration = Duration::from_secs(1);
 /// A message to a thread. The mailbox is bounded by the limits on client and HTTP connections.
 pub enum Message {
     /// A client to serve, and whether it must use TLS.
-    Client(Accepted, bool, Ticket),
+    Client(Accepted, bool, Permit),
     Reload(Arc<Config>),
     Report(oneshot::Sender<Report>),
 }
@@ -45,10 +45,10 @@ pub async fn run(worker: Rc<Worker>, mailbox: Receiver<Message>) {
     ];
     while let Ok(message) = mailbox.recv().await {
         match message {
-            Message::Client(accepted, is_secure, ticket) => {
+            Message::Client(accepted, is_secure, permit) => {
                 // This fails if the client has already disconnected.
                 if let Ok(client) = accepted.bind(&worker.dialer.buffers) {
-                    greeting::spawn(&worker, client, is_secure, ticket);
+                    greeting::spawn(&worker, client, is_secure, permit);
                 }
             }
             Message::Reload(config) => reload(&worker, config),
@@ -98,7 +98,7 @@ async fn accept(
         let accepted = listener.accept_any().await.expect("the listening socket stays open");
         match admission.admit(worker.config().options.max_connections) {
             // The mailbox is closed only when the proxy stops.
-            Some(ticket) => drop(threads[ticket.thread].try_send(Message::Client(accepted, is_secure, ticket))),
+            Some(permit) => drop(threads[permit.thread].try_send(Message::Client(accepted, is_secure, permit))),
             None => worker.reject(None, Rejection::Connections, None),
         }
     }

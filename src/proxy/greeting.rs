@@ -15,7 +15,7 @@ use proto::frame::{HEADER_LEN, command_word};
 use proto::proxy_protocol::SUBJECT_LEN_MAX;
 use rustls::CertificateError;
 
-use crate::admission::Ticket;
+use crate::admission::Permit;
 use crate::metrics::Rejection;
 use crate::relay::Relay;
 use crate::sockets;
@@ -29,9 +29,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const COMMAND_LINGER: Duration = Duration::from_secs(1);
 
 /// Serves a client in a new task, unless its address has too many connections.
-pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut ticket: Ticket) {
+pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permit: Permit) {
     let address = client.peer_addr().ip();
-    if !ticket.claim(address, worker.config().options.max_connections_per_address) {
+    if !permit.claim(address, worker.config().options.max_connections_per_address) {
         return worker.reject(Some(address), Rejection::AddressConnections, None);
     }
     worker.counters.borrow_mut().accepted += 1;
@@ -40,7 +40,7 @@ pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut ticke
         let Some(mut relay) = greeting.await else { return };
         let end = relay.run().await;
         Box::pin(relay.close(end)).await;
-        drop(ticket);
+        drop(permit);
     };
     runtime::spawn(task).detach();
 }

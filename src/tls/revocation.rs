@@ -346,10 +346,10 @@ mod tests {
     #[test]
     fn a_chain_yields_its_revocation_sources() {
         let (authority, own) = (certificate(file!("ca.pem")), certificate(file!("carol.crt")));
-        let asked = query(file!("carol.crt"));
-        assert_eq!(asked.lists, ["http://lists.example/all".into()], "LDAP URLs are skipped");
-        assert_eq!(asked.responders, ["http://responder.example/".into()]);
-        assert_eq!(request(&asked), file!("carol.request"));
+        let carols = query(file!("carol.crt"));
+        assert_eq!(carols.lists, ["http://lists.example/all".into()], "LDAP URLs are skipped");
+        assert_eq!(carols.responders, ["http://responder.example/".into()]);
+        assert_eq!(request(&carols), file!("carol.request"));
         assert_eq!(queries(std::slice::from_ref(&authority), std::slice::from_ref(&authority)), Ok(Vec::new()));
         assert!(
             queries(&[own], &[certificate(file!("other.pem"))]).is_err(),

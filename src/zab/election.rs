@@ -468,9 +468,9 @@ impl Election {
     }
 
     fn initial_vote(&self, candidacy: Candidacy) -> Vote {
-        let facts = if self.is_participant() { self.history_vote(candidacy) } else { Vote::NONE };
+        let own_vote = if self.is_participant() { self.history_vote(candidacy) } else { Vote::NONE };
         let is_voter = self.electorate.committed().verifier().is_voter(self.me);
-        Vote { leader: if is_voter { sid_to_wire(self.me) } else { Vote::NONE.leader }, ..facts }
+        Vote { leader: if is_voter { sid_to_wire(self.me) } else { Vote::NONE.leader }, ..own_vote }
     }
 
     fn state_under(&self, leader: Sid) -> PeerState {
@@ -484,8 +484,8 @@ impl Election {
     /// Reports a newer configuration to the caller, once per version. Returns true if its members differ. The election
     /// then continues under that configuration or, if the caller rejects it, with the next notification.
     fn report_newer_config(&mut self, notification: &Notification, out: &mut Vec<ElectionAction>) -> bool {
-        let is_asked = self.state == PeerState::Looking && self.settings.takes_newer_config;
-        let Some(text) = notification.config.as_ref().filter(|text| is_asked && **text != self.config_text) else {
+        let takes_config = self.state == PeerState::Looking && self.settings.takes_newer_config;
+        let Some(text) = notification.config.as_ref().filter(|text| takes_config && **text != self.config_text) else {
             return false;
         };
         // Ignore an unparsable configuration, but still process the rest of the notification.

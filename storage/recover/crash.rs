@@ -202,19 +202,19 @@ fn step() -> impl Strategy<Value = Step> {
 struct World {
     disk: MemDisk,
     log: Option<Log<MemDisk>>,
-    /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `life` when it was
+    /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `restarts` when it was
     /// appended.
     model: Vec<Vec<u8>>,
     acked: usize,
     snapshot: usize,
-    life: u32,
+    restarts: u32,
 }
 
 impl World {
     fn new() -> World {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
-        World { disk, log: Some(log), model: Vec::new(), acked: 0, snapshot: 0, life: 0 }
+        World { disk, log: Some(log), model: Vec::new(), acked: 0, snapshot: 0, restarts: 0 }
     }
 
     fn log(&self) -> &Log<MemDisk> {
@@ -237,7 +237,7 @@ impl World {
                 self.model.truncate(target);
                 self.acked = target;
                 // From now on, the same seqs get different payloads.
-                self.life += 1;
+                self.restarts += 1;
             }
             Step::CrashTruncating { part, syncs, seed } => self.crash_truncating(part, syncs, seed),
             Step::Kill { syncing } => {
@@ -256,7 +256,7 @@ impl World {
         for _ in 0..count {
             let seq = self.model.len() as u64 + 1;
             let mut bytes = payload(seq);
-            bytes.extend_from_slice(&self.life.to_le_bytes());
+            bytes.extend_from_slice(&self.restarts.to_le_bytes());
             match self.log().append(seq, &bytes) {
                 Ok(()) => self.model.push(bytes),
                 Err(_) => return, // No space, or too much is pending. A later step resolves both.
@@ -307,7 +307,7 @@ impl World {
         assert_eq!(payloads, self.model[self.snapshot..].iter().collect::<Vec<_>>());
         // The recovered records must survive from now on.
         self.acked = last;
-        self.life += 1;
+        self.restarts += 1;
         self.log = Some(log);
     }
 }

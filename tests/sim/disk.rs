@@ -45,16 +45,16 @@ struct Queue {
     random: Random,
     /// The factor by which the normal latency is multiplied.
     slowness: u64,
-    next_ticket: u64,
+    next_op_id: u64,
     waiting: VecDeque<(u64, Waker)>,
     served: Option<Served>,
-    /// The ticket and latency of the operation that has just started, until the world collects it.
+    /// The id and latency of the operation that has just started, until the world collects it.
     begun: Option<(u64, Micros)>,
     operations: u64,
 }
 
 struct Served {
-    ticket: u64,
+    op_id: u64,
     is_done: bool,
     waker: Option<Waker>,
 }
@@ -62,7 +62,7 @@ struct Served {
 /// An operation's position in the queue, and then its exclusive use of the disk. Dropping it releases both.
 struct QueueSlot {
     queue: Rc<RefCell<Queue>>,
-    ticket: u64,
+    op_id: u64,
 }
 
 impl SimDisk {
@@ -71,7 +71,7 @@ impl SimDisk {
         let queue = Queue {
             random,
             slowness: 1,
-            next_ticket: 0,
+            next_op_id: 0,
             waiting: VecDeque::new(),
             served: None,
             begun: None,
@@ -100,16 +100,16 @@ impl SimDisk {
         self.queue.borrow().operations
     }
 
-    /// Returns the ticket and latency of the operation that started since the last call. Called by the world.
+    /// Returns the id and latency of the operation that started since the last call. Called by the world.
     pub(crate) fn take_begun(&self) -> Option<(u64, Micros)> {
         self.queue.borrow_mut().begun.take()
     }
 
-    /// Completes the operation with this ticket. Called by the world when its latency has elapsed.
-    pub(crate) fn finish(&self, ticket: u64) {
+    /// Completes the operation with this id. Called by the world when its latency has elapsed.
+    pub(crate) fn finish(&self, op_id: u64) {
         let queue = &mut *self.queue.borrow_mut();
         // The caller may have dropped its future in the meantime.
-        if let Some(served) = queue.served.as_mut().filter(|served| served.ticket == ticket) {
+        if let Some(served) = queue.served.as_mut().filter(|served| served.op_id == op_id) {
             served.is_done = true;
             if let Some(waker) = served.waker.take() {
                 waker.wake();
@@ -120,25 +120,25 @@ impl SimDisk {
     async fn turn(&self) -> QueueSlot {
         let turn = {
             let queue = &mut *self.queue.borrow_mut();
-            queue.next_ticket += 1;
-            QueueSlot { queue: Rc::clone(&self.queue), ticket: queue.next_ticket }
+            queue.next_op_id += 1;
+            QueueSlot { queue: Rc::clone(&self.queue), op_id: queue.next_op_id }
         };
-        poll_fn(|context| turn.queue.borrow_mut().poll_turn(turn.ticket, context)).await;
+        poll_fn(|context| turn.queue.borrow_mut().poll_turn(turn.op_id, context)).await;
         turn
     }
 }
 
 impl Queue {
-    fn poll_turn(&mut self, ticket: u64, context: &Context<'_>) -> Poll<()> {
-        let is_first = self.waiting.front().is_none_or(|(first, _)| *first == ticket);
+    fn poll_turn(&mut self, op_id: u64, context: &Context<'_>) -> Poll<()> {
+        let is_first = self.waiting.front().is_none_or(|(first, _)| *first == op_id);
         if self.served.is_none() && is_first {
-            self.waiting.retain(|(waiting, _)| *waiting != ticket);
-            self.served = Some(Served { ticket, is_done: false, waker: None });
+            self.waiting.retain(|(waiting, _)| *waiting != op_id);
+            self.served = Some(Served { op_id, is_done: false, waker: None });
             return Poll::Ready(());
         }
-        match self.waiting.iter_mut().find(|(waiting, _)| *waiting == ticket) {
+        match self.waiting.iter_mut().find(|(waiting, _)| *waiting == op_id) {
             Some((_, waker)) => waker.clone_from(context.waker()),
-            None => self.waiting.push_back((ticket, context.waker().clone())),
+            None => self.waiting.push_back((op_id, context.waker().clone())),
         }
         Poll::Pending
     }
@@ -154,12 +154,12 @@ impl QueueSlot {
             // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
             let hiccup = if queue.random.chance(1) { 50 } else { 1 };
             // Cap the latency, so that an operation does not outlast a slow-disk fault by much.
-            queue.begun = Some((self.ticket, (time * queue.slowness * hiccup).min(LATENCY_MAX_US)));
+            queue.begun = Some((self.op_id, (time * queue.slowness * hiccup).min(LATENCY_MAX_US)));
         }
         poll_fn(|context| {
             let served = &mut self.queue.borrow_mut().served;
             let served =
-                served.as_mut().filter(|served| served.ticket == self.ticket).expect("this operation is being served");
+                served.as_mut().filter(|served| served.op_id == self.op_id).expect("this operation is being served");
             if served.is_done {
                 return Poll::Ready(());
             }
@@ -173,8 +173,8 @@ impl QueueSlot {
 impl Drop for QueueSlot {
     fn drop(&mut self) {
         let queue = &mut *self.queue.borrow_mut();
-        queue.waiting.retain(|(waiting, _)| *waiting != self.ticket);
-        if queue.served.as_ref().is_some_and(|served| served.ticket == self.ticket) {
+        queue.waiting.retain(|(waiting, _)| *waiting != self.op_id);
+        if queue.served.as_ref().is_some_and(|served| served.op_id == self.op_id) {
             queue.served = None;
         }
         if queue.served.is_none()

@@ -146,7 +146,7 @@ enum ScheduledEvent<M> {
     Timer { node: NodeId, process: u32, token: u64 },
     Datagram { from: NodeId, to: NodeId, message: M },
     Stream(StreamEvent),
-    Disk { node: NodeId, process: u32, ticket: u64 },
+    Disk { node: NodeId, process: u32, op_id: u64 },
     FaultBegins(usize),
     FaultEnds(usize),
 }
@@ -319,9 +319,9 @@ impl<N: Node> World<N> {
                 }
             }
             ScheduledEvent::Stream(event) => self.streams.on_event(&mut self.network, self.schedule.now(), event),
-            ScheduledEvent::Disk { node, process, ticket } => {
+            ScheduledEvent::Disk { node, process, op_id } => {
                 if self.machines[node].process == process {
-                    self.machines[node].disk.finish(ticket);
+                    self.machines[node].disk.finish(op_id);
                     self.deliver(node, Event::Disk);
                 }
             }
@@ -438,8 +438,8 @@ impl<N: Node> World<N> {
         }
         self.outputs = outputs;
         let slot = &mut self.machines[node];
-        if let Some((ticket, delay)) = slot.disk.take_begun() {
-            self.schedule.after(delay, ScheduledEvent::Disk { node, process: slot.process, ticket });
+        if let Some((op_id, delay)) = slot.disk.take_begun() {
+            self.schedule.after(delay, ScheduledEvent::Disk { node, process: slot.process, op_id });
         }
         if let Some((fault, _)) = slot.at_operation.filter(|(_, operation)| slot.disk.operations() >= *operation) {
             crash = Some(fault);

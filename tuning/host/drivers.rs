@@ -44,16 +44,16 @@ pub(super) fn probe(needs: &HostRequirements) -> Option<Errno> {
 }
 
 /// Returns what keeps the executors from using their preferred drivers.
-pub(super) fn evaluate(facts: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
+pub(super) fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Finding> {
     if needs.driver == Some(Driver::Epoll) {
         return Vec::new();
     }
-    let kernel = check_kernel(facts, needs);
+    let kernel = check_kernel(host, needs);
     // An old kernel rejects the flags of the test ring, which is not a second problem.
-    let io_uring = check_io_uring(facts).filter(|_| kernel.is_none() || facts.io_uring_error != Some(Errno::INVAL));
+    let io_uring = check_io_uring(host).filter(|_| kernel.is_none() || host.io_uring_error != Some(Errno::INVAL));
     let obstacles = [
         (FindingSubject::Kernel, kernel),
-        (FindingSubject::LockedMemory, check_memlock(facts, needs)),
+        (FindingSubject::LockedMemory, check_memlock(host, needs)),
         (FindingSubject::IoUring, io_uring),
     ];
     obstacles.into_iter().filter_map(|(subject, obstacle)| Some(finding(subject, obstacle?, needs.driver))).collect()
@@ -86,18 +86,18 @@ fn executors_on(driver: Driver, needs: &HostRequirements) -> usize {
     }
 }
 
-fn check_kernel(facts: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
-    let version = kernel_version(&facts.kernel)?;
+fn check_kernel(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
+    let version = kernel_version(&host.kernel)?;
     let lacks = |driver, needed| executors_on(driver, needs) > 0 && version < needed;
     // Distributions backport io_uring, so the test ring overrules the version.
-    let (driver, (major, minor)) = if lacks(Driver::Uring, KERNEL_URING) && facts.io_uring_error.is_some() {
+    let (driver, (major, minor)) = if lacks(Driver::Uring, KERNEL_URING) && host.io_uring_error.is_some() {
         (Driver::Uring, KERNEL_URING)
     } else if lacks(Driver::Glommio, KERNEL_GLOMMIO) {
         (Driver::Glommio, KERNEL_GLOMMIO)
     } else {
         return None;
     };
-    let wrong = format!("kernel {} is older than {major}.{minor}, which the {driver} driver needs", facts.kernel);
+    let wrong = format!("kernel {} is older than {major}.{minor}, which the {driver} driver needs", host.kernel);
     Some((wrong, KERNEL_FIX))
 }
 
@@ -108,22 +108,22 @@ fn kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-fn check_memlock(facts: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
-    let (allowed, executors) = (facts.memlock_bytes?, executors_on(Driver::Glommio, needs) as u64);
-    let charged = kernel_version(&facts.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
+fn check_memlock(host: &HostFacts, needs: &HostRequirements) -> Option<Obstacle> {
+    let (allowed, executors) = (host.memlock_bytes?, executors_on(Driver::Glommio, needs) as u64);
+    let charged = kernel_version(&host.kernel).is_some_and(|version| version < KERNEL_RINGS_UNCHARGED);
     let needed = MEMLOCK_MIN_BYTES * if charged { executors } else { executors.min(1) };
     let wrong = format!("locked memory is limited to {} KiB, glommio needs {} KiB", allowed / 1024, needed / 1024);
     (allowed < needed).then_some((wrong, MEMLOCK_FIX))
 }
 
-fn check_io_uring(facts: &HostFacts) -> Option<Obstacle> {
-    let errno = facts.io_uring_error?;
-    Some(match (errno, facts.io_uring_disabled) {
+fn check_io_uring(host: &HostFacts) -> Option<Obstacle> {
+    let errno = host.io_uring_error?;
+    Some(match (errno, host.io_uring_disabled) {
         (Errno::PERM, Some(value @ 1..)) => (
             format!("io_uring is disabled on this host (sysctl kernel.io_uring_disabled = {value})"),
             "sudo sysctl -w kernel.io_uring_disabled=0",
         ),
-        (Errno::PERM | Errno::NOSYS | Errno::ACCESS, _) if facts.seccomp => {
+        (Errno::PERM | Errno::NOSYS | Errno::ACCESS, _) if host.seccomp => {
             (format!("io_uring is blocked by a seccomp filter ({errno})"), SECCOMP_FIX)
         }
         (Errno::NOSYS, _) => (

@@ -75,9 +75,9 @@ async fn apply_or_preview(
     if arguments.dry_run {
         let now = members::current(client).await?;
         let objections = members::preflight(client, change, &now, arguments.if_version).await?;
-        let survey = members::query_leader(&arguments.client.server.servers, &now);
+        let leader_report = members::query_leader(&arguments.client.server.servers, &now);
         let voters_min = members::voters_min(client, change, &now).await?;
-        let outlook = ReconfigPreview::new(now, change, voters_min, survey, objections);
+        let outlook = ReconfigPreview::new(now, change, voters_min, leader_report, objections);
         outln!("{outlook}");
         let is_refused = matches!(outlook.predict(), ReconfigPrediction::Refused(_));
         return Ok(if is_refused { Exit::Unexpected } else { Exit::Success }.into());

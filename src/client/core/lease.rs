@@ -159,8 +159,8 @@ impl Core {
             self.servers.avoid(server);
             self.disconnect(now, out);
         } else if self.has_room() {
-            let ticket = self.submit(request, now, out);
-            self.forget(ticket);
+            let request_id = self.submit(request, now, out);
+            self.forget(request_id);
         }
     }
 }

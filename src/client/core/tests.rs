@@ -65,8 +65,8 @@ impl Fixture {
     }
 
     fn submit(&mut self, request: &Request<'_>) -> (RequestId, Vec<Action>) {
-        let ticket = self.core.submit(request, self.now, &mut self.out);
-        (ticket, self.take())
+        let request_id = self.core.submit(request, self.now, &mut self.out);
+        (request_id, self.take())
     }
 
     fn drop_connection(&mut self) -> Vec<Action> {
@@ -122,19 +122,19 @@ fn the_reply_to_a_cancelled_request_is_discarded() {
 #[test]
 fn a_message_may_be_split_across_reads() {
     let mut bench = Fixture::connected(1);
-    let (ticket, _) = bench.submit(&sync());
+    let (request_id, _) = bench.submit(&sync());
     let bytes = reply(1, 0);
     let (last, first) = bytes.split_last().unwrap();
     assert!(first.iter().all(|byte| bench.receive(&[*byte]).is_empty()));
-    assert!(matches!(bench.receive(&[*last])[..], [Action::Answer(answered, Ok(_))] if answered == ticket));
+    assert!(matches!(bench.receive(&[*last])[..], [Action::Answer(answered, Ok(_))] if answered == request_id));
 }
 
 #[test]
 fn connection_loss_fails_requests_in_flight_but_keeps_the_session() {
     let mut bench = Fixture::connected(3);
-    let (ticket, _) = bench.submit(&sync());
+    let (request_id, _) = bench.submit(&sync());
     let actions = bench.drop_connection();
-    let unknown = Action::Answer(ticket, Err(Failure::ConnectionLoss));
+    let unknown = Action::Answer(request_id, Err(Failure::ConnectionLoss));
     assert!(
         matches!(&actions[..], [Action::Become(State::Suspended), answer, Action::Connect(_)] if *answer == unknown)
     );
@@ -239,9 +239,9 @@ fn an_idle_client_pings_and_disconnects_from_a_silent_server() {
 #[test]
 fn an_authentication_failure_stops_the_client() {
     let mut bench = Fixture::connected(1);
-    let (ticket, _) = bench.submit(&sync());
+    let (request_id, _) = bench.submit(&sync());
     let actions = bench.receive(&reply(xid::AUTH, Code::AuthFailed.to_i32()));
-    let lost = Action::Answer(ticket, Err(Failure::SessionLost));
+    let lost = Action::Answer(request_id, Err(Failure::SessionLost));
     assert_eq!(actions, [Action::Close, lost, Action::Become(State::AuthFailed)]);
     assert_eq!((bench.core.next_time(), bench.advance(100_000)), (None, Vec::new()));
 }
@@ -283,11 +283,11 @@ fn a_submitted_frame_gets_its_xid_in_place() {
 fn a_malformed_reply_closes_the_connection_but_keeps_the_session() {
     for bytes in [&[0xff; 8][..], &reply(99, 0), &with_len(vec![1, 2, 3])] {
         let mut bench = Fixture::connected(2);
-        let (ticket, _) = bench.submit(&sync());
+        let (request_id, _) = bench.submit(&sync());
         let actions = bench.receive(bytes);
         let is_left = actions.first() == Some(&Action::Close) && matches!(actions.last(), Some(Action::Connect(_)));
         assert!(is_left && bench.core.session().is_some(), "{actions:?}");
-        assert!(actions.contains(&Action::Answer(ticket, Err(Failure::ConnectionLoss))), "{actions:?}");
+        assert!(actions.contains(&Action::Answer(request_id, Err(Failure::ConnectionLoss))), "{actions:?}");
     }
 }
 

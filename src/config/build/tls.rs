@@ -31,7 +31,7 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     if port == 0 && !is_plain_port_shared {
         return None;
     }
-    let asked_by = if port == 0 { "client.portUnification" } else { "secureClientPort" };
+    let enabled_by = if port == 0 { "client.portUnification" } else { "secureClientPort" };
     let host = settings.text_if_set("secureClientPortAddress");
     let addresses = host.map_or_else(Vec::new, |host| {
         let origin = settings.origin("secureClientPortAddress");
@@ -40,10 +40,10 @@ pub(super) fn clients(settings: &mut Settings) -> Option<ClientTls> {
     if &*settings.text("ssl.authProvider") != "x509" {
         settings.problem("ssl.authProvider", "names a Java provider, which Ringkeeper cannot load; allowed: x509");
     }
-    let stores = stores(settings, "ssl.", asked_by)?;
+    let stores = stores(settings, "ssl.", enabled_by)?;
     if stores.rules.client_auth != ClientAuth::None && stores.trust_store.is_none() {
         let text = "needs ssl.trustStore.location to verify clients; without it, every client certificate is rejected";
-        settings.warning(asked_by, text);
+        settings.warning(enabled_by, text);
     }
     Some(ClientTls {
         port: (port != 0).then_some((addresses, port)),
@@ -61,11 +61,11 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     if !dials && !takes_plain {
         return None;
     }
-    let asked_by = if dials { "sslQuorum" } else { "portUnification" };
-    let stores = stores(settings, "ssl.quorum.", asked_by)?;
+    let enabled_by = if dials { "sslQuorum" } else { "portUnification" };
+    let stores = stores(settings, "ssl.quorum.", enabled_by)?;
     if stores.trust_store.is_none() {
         settings.problem(
-            asked_by,
+            enabled_by,
             "needs ssl.quorum.trustStore.location: the certificates that members use to verify each other",
         );
     }
@@ -75,7 +75,7 @@ pub(super) fn members(settings: &mut Settings) -> Option<MemberTls> {
     if !checks_servers && !settings.is_set(names) {
         let text = "does not verify host names, so any certificate from an authority in ssl.quorum.trustStore can join the \
                     ensemble; set ssl.quorum.hostnameVerification=true";
-        settings.warning(asked_by, text);
+        settings.warning(enabled_by, text);
     }
     let checks_clients = checks_servers && settings.bool("ssl.quorum.clientHostnameVerification");
     let reverse_dns = match (settings.bool("ssl.quorum.allowReverseDnsLookup"), settings.bool("reconfigEnabled")) {
@@ -100,7 +100,7 @@ pub(super) fn admin(settings: &mut Settings) -> Option<AdminTlsSettings> {
 }
 
 /// Loads the stores and rules whose keys begin with `prefix`. Anything that makes them unusable is a problem.
-pub(super) fn stores(settings: &mut Settings, prefix: &str, asked_by: &str) -> Option<TlsStores> {
+pub(super) fn stores(settings: &mut Settings, prefix: &str, enabled_by: &str) -> Option<TlsStores> {
     let supplier = format!("{prefix}context.supplier.class");
     if settings.is_set(&supplier) {
         settings.problem(&supplier, "names a Java class, which Ringkeeper cannot load; remove the line");
@@ -109,7 +109,7 @@ pub(super) fn stores(settings: &mut Settings, prefix: &str, asked_by: &str) -> O
         let text = format!(
             "needs {prefix}keyStore.location: a PEM, PKCS12 or JKS file with a private key and its certificate"
         );
-        settings.problem(asked_by, text);
+        settings.problem(enabled_by, text);
         return None;
     };
     let trust_store = store_file(settings, &format!("{prefix}trustStore"));

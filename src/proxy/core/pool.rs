@@ -21,7 +21,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::health::{HealthCheck, Output, Status};
 use super::{SessionKey, Settings, Stats, Target};
 pub use ensemble::EnsembleChoice;
-use ensemble::Survey;
+use ensemble::InitialCheck;
 
 /// A member is steady if its answers have been prompt for this many check intervals.
 const STEADY_INTERVALS: i64 = 2;
@@ -98,7 +98,7 @@ pub struct Pool {
     members: Vec<Member>,
     choice: EnsembleChoice,
     /// `None` once enough members have named their ensemble.
-    survey: Option<Survey>,
+    initial_check: Option<InitialCheck>,
     balancer: Balancer,
     random: SmallRng,
     /// The planned moves that may start, in thousandths.
@@ -115,7 +115,7 @@ impl Pool {
             stats: Stats::default(),
             members: Vec::new(),
             choice: EnsembleChoice::default(),
-            survey: Some(Survey::default()),
+            initial_check: Some(InitialCheck::default()),
             random: SmallRng::seed_from_u64(seed),
             move_credit: 0,
             actions: VecDeque::new(),
@@ -172,7 +172,7 @@ impl Pool {
 
     /// Returns whether a member that is in step with a leader can take new sessions.
     pub fn is_ready(&self) -> bool {
-        self.survey.is_none() && self.has_member(|member| member.is_in_step())
+        self.initial_check.is_none() && self.has_member(|member| member.is_in_step())
     }
 
     /// Returns a member for a connection without a session, such as a four-letter command.

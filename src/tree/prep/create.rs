@@ -69,12 +69,12 @@ impl Prep {
         } else {
             cx.standing.check()?
         }
-        let asked = create.path.ok_or(Code::MarshallingError)?;
-        let parent_path = path::parent_of_unchecked(asked).map_err(|_| Code::BadArguments)?;
+        let requested_path = create.path.ok_or(Code::MarshallingError)?;
+        let parent_path = path::parent_of_unchecked(requested_path).map_err(|_| Code::BadArguments)?;
         let acl = cx.settings.schemes.fix_up(tree, create.acl.as_deref(), cx.identities, &mut self.expansion_left)?;
         let parent = self.lookup(tree, parent_path).ok_or(Code::NoNode)?;
         cx.allow(tree, &parent.state, perms::CREATE)?;
-        let final_path = final_path(asked, mode, parent.state.next_child);
+        let final_path = final_path(requested_path, mode, parent.state.next_child);
         path::validate(&final_path).map_err(|_| Code::BadArguments)?;
         let hash = tree.hash_of(&final_path);
         if self.overlay.exists(tree, &final_path, hash) {
@@ -157,12 +157,12 @@ fn check_mode(tree: &Tree, create: &Create<'_>) -> Result<CreateFlags, Code> {
 }
 
 /// Returns the requested path, with the parent's counter appended if the node is sequential.
-fn final_path(asked: &str, mode: CreateFlags, next_child: i32) -> Box<str> {
+fn final_path(requested_path: &str, mode: CreateFlags, next_child: i32) -> Box<str> {
     if !mode.sequential {
-        return asked.into();
+        return requested_path.into();
     }
-    let mut path = String::with_capacity(asked.len() + SUFFIX_LEN_MAX);
-    path.push_str(asked);
+    let mut path = String::with_capacity(requested_path.len() + SUFFIX_LEN_MAX);
+    path.push_str(requested_path);
     write!(path, "{next_child:010}").expect("writing to a String cannot fail");
     path.into_boxed_str()
 }

@@ -255,14 +255,14 @@ fn observers_and_votes_for_non_voters_are_not_counted() {
 fn non_voters_are_always_answered() {
     for from in [4, 77] {
         let mut probe = Probe::looking(2);
-        let question = looking(Vote::NONE, 9);
+        let query = looking(Vote::NONE, 9);
         probe.receive(1, &looking(vote(2, 1, 5), 3));
-        assert_eq!(probe.receive(from, &question).sent(), [(from, PeerState::Looking, vote(2, 1, 5), 3)]);
+        assert_eq!(probe.receive(from, &query).sent(), [(from, PeerState::Looking, vote(2, 1, 5), 3)]);
         assert_eq!(probe.election.round(), 3, "a non-voter's round is not adopted");
         probe.after(200);
         probe.election.refresh_epoch(Epoch::new(2));
         let mine = Vote { epoch: 2, ..vote(2, 1, 5) };
-        assert_eq!(probe.receive(from, &question).sent(), [(from, PeerState::Leading, mine, 3)]);
+        assert_eq!(probe.receive(from, &query).sent(), [(from, PeerState::Leading, mine, 3)]);
         probe.receive(from, &notification_of(PeerState::Following, vote(2, 2, 0), 1));
         assert_eq!(probe.sent().len(), 1, "non-voters are answered in any state");
     }
@@ -293,8 +293,8 @@ fn an_observer_does_not_elect_from_looking_votes() {
 #[test]
 fn replies_to_non_voters_are_rate_limited() {
     let mut probe = Probe::looking(2);
-    let question = looking(Vote::NONE, 9);
-    let answered = |probe: &mut Probe| (0..5000).filter(|_| !probe.receive(77, &question).out.is_empty()).count();
+    let query = looking(Vote::NONE, 9);
+    let answered = |probe: &mut Probe| (0..5000).filter(|_| !probe.receive(77, &query).out.is_empty()).count();
     assert_eq!(answered(&mut probe), NON_VOTER_REPLIES_MAX as usize);
     probe.now = probe.now.plus(NON_VOTER_WINDOW_MS);
     assert_eq!(answered(&mut probe), NON_VOTER_REPLIES_MAX as usize);

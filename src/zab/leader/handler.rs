@@ -73,7 +73,7 @@ pub struct LearnerHandler {
     /// How it is synchronised, once that is decided.
     pub sync_kind: Option<SyncKind>,
     /// NEWLEADER was sent.
-    pub is_asked: bool,
+    pub has_sent_new_leader: bool,
     /// NEWLEADER was acknowledged, so the epoch's initial history is on its disk.
     pub has_taken: bool,
     /// UPTODATE was sent.
@@ -124,7 +124,7 @@ impl LearnerHandler {
             proposal_lag: Lag::default(),
             commit_lag: Lag::default(),
             sync_kind: None,
-            is_asked: false,
+            has_sent_new_leader: false,
             has_taken: false,
             is_serving: false,
             is_lagging: false,

@@ -421,8 +421,8 @@ impl Leader {
             handler.is_lagging = true;
             out.push(Action::Tell(ZabEvent::Lagging { learner: handler.sid, at: handler.sent }));
         }
-        if has_all && !handler.is_asked {
-            handler.is_asked = true;
+        if has_all && !handler.has_sent_new_leader {
+            handler.has_sent_new_leader = true;
             let sid = handler.sid;
             self.send_ensemble_id(link, sid, out);
             let config = Some(self.new_leader_config().to_text().into_boxed_str());
@@ -433,8 +433,9 @@ impl Leader {
     /// Sends each learner its pending proposals, commits and confirmation round. Call this at the end of a turn.
     pub fn flush(&mut self, history: &History, out: &mut Outbox) {
         let base = self.base(history);
-        let needs =
-            |handler: &LearnerHandler| handler.sent < history.last() || handler.sent_commit < base || !handler.is_asked;
+        let needs = |handler: &LearnerHandler| {
+            handler.sent < history.last() || handler.sent_commit < base || !handler.has_sent_new_leader
+        };
         let links: Vec<LinkId> =
             self.handlers.iter().filter(|(_, handler)| needs(handler)).map(|(link, _)| *link).collect();
         links.into_iter().for_each(|link| self.pump(history, link, out));
@@ -445,7 +446,7 @@ impl Leader {
         let base = self.base(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         if zxid.counter() == 0 {
-            if zxid.epoch() != self.epoch || !handler.is_asked || handler.has_taken {
+            if zxid.epoch() != self.epoch || !handler.has_sent_new_leader || handler.has_taken {
                 return; // Ignore it, as with the second ACK that learners send after UPTODATE.
             }
             handler.has_taken = true;

@@ -128,7 +128,7 @@ impl LearnerHandler {
     /// Sends the commit of a configuration. Returns false if the learner needs it but is too far behind to receive it
     /// now.
     fn activate(&mut self, link: LinkId, at: Zxid, designated: Sid, history: &History, out: &mut Outbox) -> bool {
-        if self.stage != HandlerStage::Streaming || !self.is_asked {
+        if self.stage != HandlerStage::Streaming || !self.has_sent_new_leader {
             return true; // It will receive the configuration in NEWLEADER.
         }
         let next = history.after(self.sent_commit).next();

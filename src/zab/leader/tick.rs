@@ -67,7 +67,7 @@ impl Leader {
         // Java does not expect a ping before NEWLEADER. Ringkeeper learners are always pinged, except while raw
         // snapshot bytes are being sent on the link.
         let hears = |handler: &LearnerHandler| {
-            handler.is_asked || (handler.is_ringkeeper && handler.stage != HandlerStage::Snapshot)
+            handler.has_sent_new_leader || (handler.is_ringkeeper && handler.stage != HandlerStage::Snapshot)
         };
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| hears(handler)) {
             if now >= handler.ping_at {

@@ -59,7 +59,7 @@ struct State {
     position: (Zxid, u64),
     digests: BTreeMap<Zxid, u64>,
     /// The requests to the replica that it has not answered.
-    reply_to: BTreeSet<Ticket>,
+    reply_to: BTreeSet<RequestKey>,
     is_serving: bool,
     /// Whether clients wait for the next leader. They see what is applied meanwhile, so it must be committed.
     is_suspended: bool,
@@ -78,9 +78,9 @@ struct State {
 }
 
 /// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
-type Ticket = (u16, u32, u32, u32);
+type RequestKey = (u16, u32, u32, u32);
 
-fn ticket_of(frontend: u16, conn: ConnId, request_id: u32) -> Ticket {
+fn key_of(frontend: u16, conn: ConnId, request_id: u32) -> RequestKey {
     (frontend, conn.slot, conn.generation, request_id)
 }
 
@@ -251,7 +251,7 @@ impl Monitor for ServerMonitor {
             }
             _ => return,
         };
-        self.state.borrow_mut().reply_to.insert(ticket_of(origin.frontend, origin.conn, request_id));
+        self.state.borrow_mut().reply_to.insert(key_of(origin.frontend, origin.conn, request_id));
     }
 
     fn on_reply(&self, frontend: u16, message: &ToFrontend) {
@@ -259,15 +259,18 @@ impl Monitor for ServerMonitor {
         match message {
             ToFrontend::Committed(batch) => {
                 for ReplyTo { origin, request_id } in batch.iter().filter_map(|committed| committed.reply_to) {
-                    reply_to.remove(&ticket_of(origin.frontend, origin.conn, request_id));
+                    reply_to.remove(&key_of(origin.frontend, origin.conn, request_id));
                 }
             }
             ToFrontend::Refused(conn, request_id, _)
             | ToFrontend::Dropped(conn, request_id)
             | ToFrontend::Closed(conn, request_id)
             | ToFrontend::Synced(conn, request_id) => {
-                let was_asked = reply_to.remove(&ticket_of(frontend, *conn, *request_id));
-                assert!(was_asked, "the replica answered ticket {request_id} of {conn:?}, which is not outstanding");
+                let was_outstanding = reply_to.remove(&key_of(frontend, *conn, *request_id));
+                assert!(
+                    was_outstanding,
+                    "the replica answered request {request_id} of {conn:?}, which is not outstanding"
+                );
             }
             _ => {}
         }

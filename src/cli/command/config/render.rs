@@ -118,11 +118,11 @@ impl Render {
             Ok(Err(missing)) => return Ok(Err(missing)),
             Ok(Ok(settings)) => settings,
         };
-        let (asking, mut questions) = mpsc::unbounded();
+        let (lookup_sender, mut lookups) = mpsc::unbounded();
         let discover = move |path: &str| {
             let (answer, answered) = oneshot::channel();
             // If this task has ended, the answer is dropped.
-            let _ = asking.unbounded_send((path.to_owned(), answer));
+            let _ = lookup_sender.unbounded_send((path.to_owned(), answer));
             future::block_on(answered).unwrap_or_else(|canceled| Err(canceled.to_string()))
         };
         let (path, (finish, finished)) = (self.template.clone(), oneshot::channel());
@@ -132,7 +132,7 @@ impl Render {
         }
         // Each service is read once, so that the whole file sees the same instances.
         let mut services: BTreeMap<String, Result<Value, String>> = BTreeMap::new();
-        while let Some((path, answer)) = questions.next().await {
+        while let Some((path, answer)) = lookups.next().await {
             let instances = match services.get(&path) {
                 Some(known) => known.clone(),
                 None if services.len() < SERVICES_MAX => self.discover(client, &path).await,

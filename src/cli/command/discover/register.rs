@@ -136,9 +136,9 @@ async fn maintain_registration(
         kept.map(|never| match never {}).map_err(CommandError::from)
     };
     let Some(check) = &wish.check else { return kept().await };
-    let asked = checks(check.clone(), wish.every);
+    let started = checks(check.clone(), wish.every);
     let mut answers =
-        asked.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
+        started.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
     while answers.any(|is_healthy| is_healthy).await {
         let failed = async {
             answers.all(|is_healthy| is_healthy).await;

@@ -1,6 +1,6 @@
 //! Keeps the pool with one ensemble, although a member's address may pass to a server of another.
 //!
-//! Members name their ensemble in each handshake. At the start, the pool *surveys* them, and new sessions wait. It then
+//! Members name their ensemble in each handshake. At the start, the pool checks all of them, and new sessions wait. It then
 //! chooses the id that most members have named. A server that names another id, or is standalone, is *foreign*.
 //!
 //! Invariant: the choice never changes, and all pools of a proxy share it. A foreign server gets no session, and its
@@ -18,8 +18,8 @@ use zab::origin::EnsembleId;
 use super::{Action, Member, Pool};
 use crate::core::{SessionKey, Status};
 
-/// How long the survey may wait for members that are not yet known to be silent.
-const SURVEY_MAX_MS: i64 = 2_000;
+/// How long the initial check may wait for members that are not yet known to be silent.
+const INITIAL_CHECK_MAX_MS: i64 = 2_000;
 
 /// The id of a proxy's ensemble. Clones share it, and the first pool that chooses one does so for all.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub struct EnsembleChoice(Arc<OnceLock<EnsembleId>>);
 
 /// The wait for the members' first handshakes.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct InitialCheck {
     /// `None` until the first member is checked.
     ends_at: Option<Millis>,
     /// The sessions whose handshake waits.
@@ -35,13 +35,13 @@ pub(super) struct Survey {
 }
 
 impl Pool {
-    /// Uses `choice` from now on. If it is a new one, the members are surveyed again, so their list must be replaced in
+    /// Uses `choice` from now on. If it is a new one, the members are checked again, so their list must be replaced in
     /// the same turn. Returns whether it is.
     pub(crate) fn set_choice(&mut self, choice: &EnsembleChoice) -> bool {
         let is_new = !Arc::ptr_eq(&self.choice.0, &choice.0);
         if is_new {
             self.choice = choice.clone();
-            self.survey.get_or_insert_default().ends_at = None;
+            self.initial_check.get_or_insert_default().ends_at = None;
         }
         is_new
     }
@@ -51,10 +51,10 @@ impl Pool {
         self.members.iter_mut().for_each(|member| member.is_fallback = is_fallback(&member.name));
     }
 
-    /// Returns whether a new session must wait for the survey. It is then woken at its end.
+    /// Returns whether a new session must wait for the initial check. It is then woken at its end.
     pub(in crate::core) fn defers(&mut self, key: SessionKey) -> bool {
-        let Some(survey) = &mut self.survey else { return false };
-        survey.waiting.insert(key);
+        let Some(initial_check) = &mut self.initial_check else { return false };
+        initial_check.waiting.insert(key);
         true
     }
 
@@ -77,11 +77,11 @@ impl Pool {
 
     /// Draws the conclusions from the ensembles that the members have named.
     pub(super) fn review_ensemble(&mut self, now: Millis) {
-        if self.choice.0.get().is_none() && self.is_surveying(now) {
+        if self.choice.0.get().is_none() && self.is_checking_all(now) {
             return;
         }
-        if let Some(survey) = self.survey.take() {
-            self.actions.extend(survey.waiting.into_iter().map(Action::Wake));
+        if let Some(initial_check) = self.initial_check.take() {
+            self.actions.extend(initial_check.waiting.into_iter().map(Action::Wake));
         }
         let is_disputed = self.choice.0.get().is_none() && self.choose();
         let chosen = self.choice.0.get().copied();
@@ -108,9 +108,9 @@ impl Pool {
     }
 
     /// Returns whether the members that have not answered yet could change the choice.
-    fn is_surveying(&mut self, now: Millis) -> bool {
-        let Some(survey) = &mut self.survey else { return false };
-        let ends_at = *survey.ends_at.get_or_insert(now.plus(SURVEY_MAX_MS));
+    fn is_checking_all(&mut self, now: Millis) -> bool {
+        let Some(initial_check) = &mut self.initial_check else { return false };
+        let ends_at = *initial_check.ends_at.get_or_insert(now.plus(INITIAL_CHECK_MAX_MS));
         let is_pending = |member: &Member| member.ensemble.is_none() && member.check.status == Status::Unknown;
         let has_majority = self.count_answers().values().any(|count| 2 * count > self.listed().count());
         now < ends_at && !has_majority && self.listed().any(is_pending)

@@ -84,14 +84,14 @@ impl Term {
     fn drain(&mut self) -> Option<(u32, u32)> {
         let mut out = Outbox::new();
         self.leader.on_drained(&mut self.history, SLOW, &mut out);
-        asked(&out)
+        requested_range(&out)
     }
 
     /// Reports that the disk range was sent to the slow follower up to `upto`.
     fn sent(&mut self, upto: u32) -> Option<(u32, u32)> {
         let (mut out, upto) = (Outbox::new(), self.zxid(upto));
         self.leader.on_history_sent(&mut self.history, SLOW, upto, &mut out);
-        asked(&out)
+        requested_range(&out)
     }
 
     /// Advances time while the slow follower answers pings. Returns the reasons of any closed links.
@@ -108,7 +108,7 @@ impl Term {
     }
 }
 
-fn asked(out: &Outbox) -> Option<(u32, u32)> {
+fn requested_range(out: &Outbox) -> Option<(u32, u32)> {
     out.iter().find_map(|action| match action {
         Action::SendHistory { link: SLOW, after, upto, .. } => Some((after.counter(), upto.counter())),
         _ => None,
