@@ -59,7 +59,7 @@ impl Links {
     /// Starts the heartbeat thread's part of the link role.
     fn start_election_port(mut self) -> Rc<Links> {
         self.ports.get_mut().retain(|port| port.member_port == MemberPort::Election);
-        self.counts.next_accepted.set(ELECTION_ACCEPTED_FIRST);
+        self.counts.start_ids_at(ELECTION_ACCEPTED_FIRST);
         let links = Rc::new(self);
         links.spawn_mailbox_tasks();
         runtime::spawn(Rc::clone(&links.peers).refresh_names()).detach();

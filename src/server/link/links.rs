@@ -30,6 +30,7 @@ use process::signals::Stop;
 use runtime::notify::Notify;
 use runtime::sleep;
 
+use super::counts::{Counts, Slot};
 use super::dial::{DialTarget, dial, with_handshake_timeout};
 use super::login::MemberCredentials;
 use super::messages::{FromLink, Heartbeat, LinkEnds, MemberPort, SocketId, ToLink};
@@ -74,19 +75,6 @@ pub struct Links {
     pub(super) is_ended: Cell<bool>,
     /// Notified when the replica has sent `End`.
     pub ended: Rc<Notify>,
-}
-
-/// Counts the connections.
-#[derive(Default)]
-pub(super) struct Counts {
-    /// The number of the next incoming connection.
-    pub(super) next_accepted: Cell<u64>,
-    /// Incoming connections that still hold a file descriptor.
-    incoming: Cell<usize>,
-    /// Whether the warning about too many connections has been logged.
-    has_logged_limit: Cell<bool>,
-    /// All connections that still hold a file descriptor.
-    alive: Cell<usize>,
 }
 
 enum SocketState {
@@ -157,7 +145,7 @@ impl Links {
 
     /// Returns the number of connections to other members.
     pub fn connections(&self) -> usize {
-        self.counts.alive.get()
+        self.counts.established()
     }
 
     /// Returns the ports and addresses currently listened on.
@@ -167,7 +155,7 @@ impl Links {
 
     /// Whether no connection is left.
     pub fn has_no_connections(&self) -> bool {
-        self.counts.alive.get() == 0
+        self.counts.established() == 0
     }
 
     /// Receives the messages of a replica on another executor.
@@ -346,22 +334,22 @@ impl Links {
         ConnectionOptions { keepalive: self.settings.keepalive }
     }
 
-    /// Starts using an established outgoing connection. `received` holds bytes that were already read. If `should_log` is
+    /// Starts using an established outgoing connection. `received` holds bytes that were already read. If `reports_open` is
     /// set, `Opened` is reported to the replica.
     pub(super) fn on_established(
         self: &Rc<Self>,
         id: SocketId,
         connection: Connection,
         received: Bytes,
-        is_news: bool,
+        reports_open: bool,
     ) {
         let Some(SocketState::Dialling(dialling)) = self.sockets.borrow_mut().remove(&id) else {
             return; // The replica closed it just as it was established.
         };
-        if is_news {
+        if reports_open {
             self.to_replica.post(FromLink::Opened(id));
         }
-        let socket = self.start(id, connection, false);
+        let socket = self.start(id, connection, None);
         self.forward_received(&socket, received);
         let waiting = dialling.waiting.take();
         if !waiting.is_empty() {
@@ -402,48 +390,26 @@ impl Links {
     pub(super) fn on_accepted(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
         let Ok(connection) = accepted.bind(&self.pool) else { return };
         let from = connection.peer_addr();
-        if self.counts.incoming.get() >= self.settings.accepted_max {
-            if !self.counts.has_logged_limit.replace(true) {
-                let connections = self.counts.incoming.get();
-                tracing::warn!(%from, connections, "too many incoming connections on the member ports: closing new ones");
-            }
-            return;
-        }
-        self.counts.has_logged_limit.set(false);
+        let Some(slot) = self.counts.admit(from, self.settings.accepted_max) else { return };
         // A member that has just started may have a new address.
         self.peers.names_outdated.notify();
         if self.settings.login.is_some() || self.settings.tls.is_some() {
-            self.counts.incoming.set(self.counts.incoming.get() + 1);
-            runtime::spawn(Rc::clone(self).admit(member_port, connection)).detach();
+            runtime::spawn(Rc::clone(self).admit(member_port, connection, slot)).detach();
             return;
         }
-        let id = self.accepted_id();
+        let id = self.counts.next_id();
         self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
         self.to_replica.dispatch();
-        self.start(id, connection, true);
+        self.start(id, connection, Some(slot));
     }
 
-    /// Returns the id for the next incoming connection.
-    pub(super) fn accepted_id(&self) -> SocketId {
-        SocketId::accepted(self.counts.next_accepted.replace(self.counts.next_accepted.get() + 1))
-    }
-
-    /// Releases the slot of an incoming connection whose handshake has ended.
-    pub(super) fn release_incoming_slot(&self) {
-        self.counts.incoming.set(self.counts.incoming.get() - 1);
-    }
-
-    pub(super) fn start(self: &Rc<Self>, id: SocketId, connection: Connection, is_accepted: bool) -> Rc<Socket> {
+    pub(super) fn start(self: &Rc<Self>, id: SocketId, connection: Connection, incoming: Option<Slot>) -> Rc<Socket> {
         let socket = Rc::new(Socket::new(id, connection));
         self.sockets.borrow_mut().insert(id, SocketState::Open(Rc::clone(&socket)));
-        self.counts.alive.set(self.counts.alive.get() + 1);
-        self.counts.incoming.set(self.counts.incoming.get() + usize::from(is_accepted));
-        let (links, served) = (Rc::clone(self), Rc::clone(&socket));
+        let (links, served, slot) = (Rc::clone(self), Rc::clone(&socket), self.counts.establish());
         runtime::spawn(async move {
             links.serve(&served).await;
-            drop(served);
-            links.counts.alive.set(links.counts.alive.get() - 1);
-            links.counts.incoming.set(links.counts.incoming.get() - usize::from(is_accepted));
+            drop((served, slot, incoming));
         })
         .detach();
         socket

@@ -25,6 +25,7 @@ use runtime::sleep;
 use zab::config::MemberAddress;
 
 use super::Endpoint;
+use super::counts::Slot;
 use super::dial::with_handshake_timeout;
 use super::links::Links;
 use super::messages::{FromLink, MemberPort};
@@ -78,18 +79,17 @@ impl Links {
     }
 
     /// Runs TLS and authentication on an incoming connection, and hands it to the replica if they succeed.
-    pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection) {
+    pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection, slot: Slot) {
         let from = connection.peer_addr();
         let admitted = with_handshake_timeout(self.peers.admit(member_port, &connection, &self.blocks)).await;
-        self.release_incoming_slot();
         if self.is_ended.get() {
             return; // The replica has stopped.
         }
         match admitted {
             Ok(received) => {
-                let id = self.accepted_id();
+                let id = self.counts.next_id();
                 self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
-                let socket = self.start(id, connection, true);
+                let socket = self.start(id, connection, Some(slot));
                 self.forward_received(&socket, received);
             }
             Err(reason) if self.peers.should_log(from, &reason) => {

@@ -19,6 +19,7 @@
 //! ```
 
 pub mod configure;
+mod counts;
 mod dial;
 mod error;
 pub mod heartbeat;
