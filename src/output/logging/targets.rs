@@ -1,7 +1,7 @@
 //! Translates between the log targets that users see and the module paths that `tracing` uses.
 //!
 //! Users write and read `ringkeeper::server::log`, whereas the module's path is `ringkeeper_server::log`, because it is in
-//! a crate of its own. A filter that names a module by an earlier path keeps selecting it.
+//! a crate of its own. A filter that names a module by an earlier path keeps selecting it, or its main part if it was split.
 
 const PUBLIC_PREFIX: &str = "ringkeeper::";
 const CRATE_PREFIX: &str = "ringkeeper_";
@@ -53,7 +53,7 @@ const MOVED: &[(&str, &str)] = &[
     ("server::serve::saturation", "server::executor::saturation"),
     ("server::replica::driver::digests", "server::replica::digests"),
     ("server::replica::driver::incoming", "server::replica::driver::packets"),
-    ("server::replica::driver::leading", "server::replica::leading"),
+    ("server::replica::driver::leading", "server::replica::driver::terms"),
     ("server::replica::driver::learning", "server::replica::requests"),
     ("server::replica::driver::local", "server::replica::sessions"),
     ("server::replica::driver::read_only", "server::replica::looking"),
@@ -123,6 +123,7 @@ mod tests {
             ("ringkeeper::server::http::restore=off", "ringkeeper_admin::restore=off"),
             ("ringkeeper::server=debug", "ringkeeper_data_dir::offline=debug"),
             ("ringkeeper::server::serve::budget=off", "ringkeeper_server::frontend::connection::budget=off"),
+            ("ringkeeper::server::replica::member::leading=off", "ringkeeper_server::replica::driver::terms=off"),
             ("ringkeeper::command=warn", "ringkeeper::command=warn"),
             ("ringkeeper::command=warn", "ringkeeper_cli::command::group=warn"),
         ] {
