@@ -270,6 +270,9 @@ impl Server {
         if !self.has_rewritten_config() {
             self.write_config();
         }
+        if self.kind.is_java() {
+            self.remove_empty_java_logs();
+        }
         let log =
             File::options().create(true).append(true).open(self.log_path()).expect("the test directory is writable");
         self.log_len_at_spawn = self.log().len();
@@ -283,6 +286,17 @@ impl Server {
             without_host_env(&mut command).spawn().map_err(|error| format!("cannot start {command:?}: {error}"))?;
         self.child = Some(child);
         Ok(())
+    }
+
+    /// A ZooKeeper server that is killed between creating a log file and writing its header leaves the file empty. Older
+    /// versions then refuse to start until it is removed (ZOOKEEPER-2332).
+    fn remove_empty_java_logs(&self) {
+        for entry in fs::read_dir(self.data_dir().join("version-2")).into_iter().flatten().flatten() {
+            let is_log = entry.file_name().to_string_lossy().starts_with("log.");
+            if is_log && entry.metadata().is_ok_and(|file| file.len() == 0) {
+                fs::remove_file(entry.path()).expect("the test directory is writable");
+            }
+        }
     }
 
     fn command(&self) -> Command {
