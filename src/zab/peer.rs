@@ -393,6 +393,10 @@ impl Peer {
         }
         let mut votes = Vec::new();
         self.election.on_notification(from, notification, now, &mut votes);
+        if matches!(self.mode, PeerMode::Settling) && self.election.state() == PeerState::Leading {
+            // The reply would say that this member still leads, and the others would keep joining it while its disk stalls.
+            votes.clear();
+        }
         self.run_election_actions(votes, now, out);
         self.update_grace(now, out);
         self.after_input(now, out);

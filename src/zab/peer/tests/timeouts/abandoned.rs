@@ -174,3 +174,22 @@ fn a_leader_does_not_yield_to_unreachable_voters() {
     }
     assert!(count_events(&world, 2, |event| matches!(event, ZabEvent::Resigns { .. })) > 0);
 }
+
+/// Regression: while it waited for its disk, it still reported that it led. Each follower in turn then saw a quorum, made
+/// of that report and of the other follower, and they never held an election.
+#[test]
+fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
+    let mut world = started(3);
+    world.nodes.get_mut(&3).unwrap().is_disk_running = false;
+    world.propose(1);
+    world.settle();
+    let mut actions = Outbox::new();
+    world.nodes.get_mut(&3).unwrap().peer.resign(Millis::new(world.now), &mut actions);
+    // The followers lose their connections one after the other.
+    for action in actions {
+        world.carry_out(3, action);
+        world.run(AT_ONCE_MS);
+    }
+    world.run(5_000);
+    assert_eq!(world.leader(), 2);
+}
