@@ -120,7 +120,11 @@ impl History {
     /// Returns the cached proposals after `after`, oldest first. The caller must check that the cache reaches back that
     /// far.
     pub fn after(&self, after: Zxid) -> impl Iterator<Item = &(Zxid, Bytes)> {
-        let start = self.entries.partition_point(|entry| entry.0 <= after);
+        // Zxids are consecutive within an epoch, which usually saves a search through cold memory.
+        let distance = usize::try_from(self.last().to_u64().saturating_sub(after.to_u64())).unwrap_or(usize::MAX);
+        let guess = self.entries.len().saturating_sub(distance);
+        let is_right = guess > 0 && self.entries[guess - 1].0 == after;
+        let start = if is_right { guess } else { self.entries.partition_point(|entry| entry.0 <= after) };
         self.entries.range(start..)
     }
 
