@@ -4,7 +4,7 @@
 //! its header, sync). It then renames the file to `segment.<next>` and syncs the directory. Only then may a batch be
 //! written to it.
 //!
-//! `purge_before` removes segments, oldest first. It keeps one as a spare for reuse.
+//! `purge_before` removes segments, oldest first. It keeps some as spares for reuse.
 //!
 //! Invariant: after a crash, a file named `segment.<n>` holds either the log's data or no valid header.
 //!
@@ -28,9 +28,15 @@ use crate::error::{PrepareError, PurgeError, is_no_space};
 use crate::log::{InProgress, Log, LogOptions, Prepared, SegmentInfo, State};
 use crate::segment;
 
-/// The number of purged segments kept for reuse. One is enough, because the next segment is prepared while the active
-/// one fills.
+/// The number of spares that a start keeps.
 pub const SPARES_MAX: usize = 1;
+
+/// A purge keeps as many spares as it frees segments, because about that many are needed before the next purge. These are
+/// the limits, unless one segment is larger.
+const PURGE_SPARES_MAX: u64 = 4;
+const PURGE_SPARES_MAX_BYTES: u64 = 256 << 20;
+/// Spares must not take the space that the next snapshot needs.
+const FREE_PER_SPARE_BYTE: u64 = 32;
 
 /// The pause between two 64 KiB slices while a segment is filled with zeros: 25 MB/s.
 const FILL_PAUSE: Duration = Duration::from_micros(2_500);
@@ -133,6 +139,9 @@ impl<D: Disk> Log<D> {
         let _doing = InProgress::begin(&self.purging, "one purge at a time");
         self.remove_dead().await?;
         let mut purged = 0;
+        let free_bytes = self.disk.free_async(self.dir()).await.map_or(u64::MAX, |free| free.bytes);
+        let spare_bytes = PURGE_SPARES_MAX_BYTES.min(free_bytes / FREE_PER_SPARE_BYTE);
+        let spares_max = (spare_bytes / self.options.segment_len).clamp(1, PURGE_SPARES_MAX) as usize;
         while let Some(index) = self.purgeable(seq) {
             let path = self.segment_path(index);
             let fail = |doing| {
@@ -143,7 +152,8 @@ impl<D: Disk> Log<D> {
             let leaving = PurgeGuard { log: self, part: self.state.borrow_mut().segments.pop_front() };
             // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
             let free = !self.state.borrow().is_pinned(index);
-            let keep = free && self.state.borrow().spares.len() < SPARES_MAX && self.reusable(&path).await;
+            let keep =
+                free && self.state.borrow().spares.len() < spares_max.min(purged + 1) && self.reusable(&path).await;
             if keep {
                 let spare = join(self.dir(), &segment::spare_name(index));
                 self.disk.rename(&path, &spare).await.map_err(fail("rename"))?;

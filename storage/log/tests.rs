@@ -44,7 +44,7 @@ fn open_with_segment_len(disk: &MemDisk, segment_len: u64, from_seq: u64) -> (Lo
     (log, seen)
 }
 
-fn spares(disk: &MemDisk) -> usize {
+pub(crate) fn spares(disk: &MemDisk) -> usize {
     disk.paths().iter().filter(|path| path.to_string_lossy().contains("/spare.")).count()
 }
 
@@ -266,6 +266,17 @@ fn invalid_options_are_rejected_or_clamped() {
 }
 
 #[test]
+fn a_nearly_full_disk_keeps_one_spare() {
+    let disk = MemDisk::new();
+    let (log, ..) = open(&disk);
+    write(&log, 1..=600);
+    disk.copy_on_write();
+    disk.set_free(Some(8 * log.options.segment_len));
+    assert!(block_on(log.purge_before(500)).unwrap() > 2);
+    assert_eq!(spares(&disk), 1);
+}
+
+#[test]
 fn purged_segments_are_used_again() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
@@ -274,12 +285,12 @@ fn purged_segments_are_used_again() {
     assert!(before > 5);
     let purged = block_on(log.purge_before(500)).unwrap();
     assert!(purged > 2, "{purged}");
-    assert_eq!(spares(&disk), 1, "one is kept");
-    write(&log, 601..=900);
-    assert_eq!(spares(&disk), 0, "the spare was reused");
+    assert_eq!(spares(&disk), purged.min(4));
+    write(&log, 601..=1200);
+    assert_eq!(spares(&disk), 0, "the spares were reused");
     block_on(log.purge_before(880)).unwrap();
     let (_, _, seen) = open_from(&disk, 880).unwrap();
-    assert_eq!(seen, expected(881..=900));
+    assert_eq!(seen, expected(881..=1200));
     let error = open_from(&disk, 100).err().unwrap();
     assert!(matches!(error, OpenError::Gap { from_seq: 100, .. }), "{error}");
 }

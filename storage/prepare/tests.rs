@@ -6,7 +6,7 @@ use std::pin::pin;
 use futures_lite::future::{block_on, poll_once};
 
 use crate::error::{AppendError, PrepareError};
-use crate::log::tests::{SEGMENT_LEN, expected, open, options, payload, write};
+use crate::log::tests::{SEGMENT_LEN, expected, open, options, payload, spares, write};
 use crate::log::{Log, LogOptions};
 use crate::mem::{Call, MemDisk};
 
@@ -124,7 +124,7 @@ fn oversized_record_gets_its_own_segment() {
     seen.extend(expected(300..=310));
     assert!(open_by(&disk.crash(), options).1 == seen);
     assert!(block_on(log.purge_before(310)).unwrap() > 3);
-    assert!(disk.paths().len() < 5, "{:?}", disk.paths());
+    assert!(disk.paths().len() - spares(&disk) < 4, "{:?}", disk.paths());
 }
 
 #[test]

@@ -118,8 +118,9 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
     let mut early = log.read_after(0).unwrap();
     let mut late = log.read_after(3900).unwrap();
     assert_eq!(early.next().unwrap().unwrap().0, 10);
-    assert!(block_on(log.purge_before(3900)).unwrap() > 1);
-    assert_eq!(spares(&disk), 1, "the segment being read is not kept as a spare, but the next one is");
+    let purged = block_on(log.purge_before(3900)).unwrap();
+    assert!(purged > 1);
+    assert_eq!(spares(&disk), purged - 1, "the segment being read is not kept as a spare, but the next one is");
     let oldest = log.oldest();
     for number in 2.. {
         match early.next() {
@@ -140,19 +141,19 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
 
 #[test]
 fn segment_being_purged_is_hidden_from_new_cursors() {
-    let (disk, log) = written(400);
+    let (disk, log) = written(1000);
     disk.hold_syncs();
     let meanwhile = {
-        // The first segment becomes a spare, and the purge is cancelled while removing the second.
-        let mut purge = pin!(log.purge_before(3900));
+        // The first segments become spares, and the purge is cancelled while removing the next.
+        let mut purge = pin!(log.purge_before(9900));
         assert!(purge.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         log.oldest()
     };
     let oldest = log.oldest();
     assert!(0 < oldest && oldest < meanwhile, "a cancelled purge restores its segment");
-    assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 400));
+    assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 1000));
     disk.release_syncs();
-    assert!(block_on(log.purge_before(3900)).unwrap() > 1);
+    assert!(block_on(log.purge_before(9900)).unwrap() > 1);
 }
 
 #[test]
