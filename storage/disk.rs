@@ -149,6 +149,10 @@ pub trait Disk: Clone + 'static {
     fn free_async(&self, dir: &Path) -> impl Future<Output = Option<FreeSpace>> {
         async { self.free(dir) }
     }
+    /// Returns whether writing to allocated blocks below `dir` never needs free space. `dir` need not exist yet.
+    fn overwrites_in_place(&self, _dir: &Path) -> bool {
+        false
+    }
     /// Sleeps, so that other tasks can use the disk.
     fn rest(&self, time: Duration) -> impl Future<Output = ()>;
     /// Maps a whole file for reading. This crate never truncates a mapped file; see [`DiskMap`] for what happens if

@@ -3,7 +3,7 @@
 //!
 //! These operations use plain system calls instead:
 //!
-//! - Writes of the buffered strategy. Handing one to a worker thread costs more than the copy into the page cache. Such a
+//! - Buffered writes to a file whose syncs are fast. A worker thread costs more than the copy into the page cache. Such a
 //!   write may occasionally wait for the journal.
 //! - Writes and syncs with [`Wait::Blocking`], which is used when no other task would be delayed. A worker thread and its two
 //!   wake-ups cost a third of a sync.
@@ -104,6 +104,10 @@ impl Disk for OsDisk {
 
     async fn free_async(&self, dir: &Path) -> Option<FreeSpace> {
         self.space.free(&unblock_at(dir, |dir| Ok(statfs(dir)?)).await.ok()?)
+    }
+
+    fn overwrites_in_place(&self, dir: &Path) -> bool {
+        space::never_shares_blocks(dir)
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -90,11 +90,22 @@ impl File {
     /// # Panics
     /// If `range` is out of bounds.
     pub async fn write_at(&self, buffer: Vec<u8>, range: Range<usize>, offset: u64) -> (Vec<u8>, io::Result<usize>) {
+        let Some(ring) = EventLoop::current_ring() else { return self.write_on_thread(buffer, range, offset).await };
+        let completion = ring.borrow_mut().write(Arc::clone(&self.file), buffer, range, offset);
+        completion.await.expect("the ring outlives its tasks")
+    }
+
+    /// Like [`write_at`](File::write_at), but never through io_uring, which updates the file's times on the calling thread.
+    ///
+    /// # Panics
+    /// If `range` is out of bounds.
+    pub async fn write_on_thread(
+        &self,
+        buffer: Vec<u8>,
+        range: Range<usize>,
+        offset: u64,
+    ) -> (Vec<u8>, io::Result<usize>) {
         let file = Arc::clone(&self.file);
-        if let Some(ring) = EventLoop::current_ring() {
-            let completion = ring.borrow_mut().write(file, buffer, range, offset);
-            return completion.await.expect("the ring outlives its tasks");
-        }
         let write = move || {
             let written = file.write_at(&buffer[range], offset);
             Ok((buffer, written))

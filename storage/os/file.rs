@@ -1,10 +1,11 @@
 //! An open file on the real disk, and its buffers. The file's [`Strategy`] decides how it is written and synced.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 use std::{fs, io, mem};
 
 use runtime::file::File;
@@ -21,6 +22,11 @@ const SPARE_BUFFERS_MAX: usize = 2;
 /// Longer buffers are not kept, so that the batch after a disk stall does not hold its memory on a quiet server.
 const SPARE_LEN_MAX_BYTES: usize = 4 << 20;
 
+/// A write can block its thread on the file system's journal, even through io_uring. It therefore starts on the executor only
+/// within `FAST_FOR` of a sync that took at most `FAST_SYNC_MAX`.
+const FAST_SYNC_MAX: Duration = Duration::from_millis(20);
+const FAST_FOR: Duration = Duration::from_secs(1);
+
 /// An open file.
 pub struct OsFile {
     file: File,
@@ -31,6 +37,8 @@ pub struct OsFile {
     /// The memory of earlier writes.
     spare: RefCell<Vec<Vec<u8>>>,
     space: Rc<SpaceTracker>,
+    /// When the last sync began, if it was fast.
+    fast_at: Cell<Option<Instant>>,
 }
 
 /// A buffer to write from.
@@ -50,7 +58,15 @@ pub struct AlignedBuffer {
 impl OsFile {
     pub(super) fn new(file: fs::File, path: &Path, strategy: Strategy, space: Rc<SpaceTracker>) -> io::Result<OsFile> {
         let (file, path) = (File::new(file)?, path.to_owned());
-        Ok(OsFile { file, path, strategy, map: RefCell::default(), spare: RefCell::default(), space })
+        Ok(OsFile {
+            file,
+            path,
+            strategy,
+            map: RefCell::default(),
+            spare: RefCell::default(),
+            space,
+            fast_at: Cell::new(None),
+        })
     }
 
     fn is_direct(&self) -> bool {
@@ -60,15 +76,17 @@ impl OsFile {
     /// Writes `memory[range]` at `offset`.
     async fn put(&self, memory: &mut Vec<u8>, range: Range<usize>, offset: u64, wait: Wait) -> io::Result<()> {
         let len = range.len();
-        let written = if self.strategy == Strategy::Mapped {
-            self.store(&memory[range], offset)
-        } else if self.is_direct() && wait == Wait::Async {
-            let (returned, written) = self.file.write_at(mem::take(memory), range, offset).await;
-            *memory = returned;
-            written
+        let is_fast = || self.fast_at.get().is_some_and(|at| at.elapsed() < FAST_FOR);
+        let written;
+        if self.strategy == Strategy::Mapped {
+            written = self.store(&memory[range], offset);
+        } else if wait == Wait::Async && !is_fast() {
+            (*memory, written) = self.file.write_on_thread(mem::take(memory), range, offset).await;
+        } else if wait == Wait::Async && self.is_direct() {
+            (*memory, written) = self.file.write_at(mem::take(memory), range, offset).await;
         } else {
-            self.file.as_std().write_at(&memory[range], offset)
-        };
+            written = self.file.as_std().write_at(&memory[range], offset);
+        }
         // A short write means that the disk filled up during the write.
         if written? == len { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
@@ -120,7 +138,7 @@ impl DiskFile for OsFile {
     async fn write_durable(&self, buffer: OsBuffer, len: usize, offset: u64, wait: Wait) -> io::Result<()> {
         let (mut memory, range) = buffer.into_prefix(len);
         let write_syncs = self.strategy == Strategy::DirectDsync;
-        let mut waiting = None;
+        let (began, mut waiting) = (Instant::now(), None);
         while let Err(error) = self.put(&mut memory, range.clone(), offset, wait).await {
             // A write that also syncs is not retried: it is unknown which of the two ran out of space.
             if write_syncs || !is_no_space(&error) {
@@ -131,10 +149,12 @@ impl DiskFile for OsFile {
         drop(waiting);
         self.keep(memory);
         match wait {
-            _ if write_syncs => Ok(()),
-            Wait::Blocking => self.file.as_std().sync_data(),
-            Wait::Async => self.sync().await,
+            _ if write_syncs => {}
+            Wait::Blocking => self.file.as_std().sync_data()?,
+            Wait::Async => self.sync().await?,
         }
+        self.fast_at.set((began.elapsed() <= FAST_SYNC_MAX).then_some(began));
+        Ok(())
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {

@@ -21,6 +21,8 @@ use crate::disk::FreeSpace;
 /// The statfs(2) magic numbers of copy-on-write file systems: btrfs, ZFS, bcachefs.
 const COPY_ON_WRITE_MAGICS: [u64; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
 const BTRFS: u64 = 0x9123_683e;
+/// ext2 and ext3 have the same number.
+const EXT4: u64 = 0xef53;
 
 /// The delay before retrying a write that ran out of space.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -77,6 +79,11 @@ impl Drop for Waiting<'_> {
 /// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
 pub(super) fn is_copy_on_write(path: &Path) -> bool {
     path.parent().is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
+}
+
+/// Returns whether `dir`, which need not exist yet, is on ext4. XFS shares the blocks of a file with its copies.
+pub(super) fn never_shares_blocks(dir: &Path) -> bool {
+    Path::new(".").join(dir).ancestors().find_map(|dir| statfs(dir).ok()).is_some_and(|found| magic(&found) == EXT4)
 }
 
 fn is_copying(found: &StatFs) -> bool {
