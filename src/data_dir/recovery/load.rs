@@ -15,7 +15,7 @@ use crate::snapshot::parse_metadata;
 
 /// Decoded items in order. Their paths and their data are concatenated in one buffer each.
 #[derive(Default)]
-struct Batch {
+pub struct Batch {
     items: Vec<BatchItem>,
     paths: String,
     data: Vec<u8>,
@@ -83,7 +83,7 @@ fn decode<M: DiskMap>(
         reader.confirm()?;
         while let Some(item) = decoder.next_item().map_err(|error| LoadError::Refused(error.into()))? {
             batch.push(item, hasher);
-            if batch.items.len() >= BATCH_ITEMS || batch.data.len() >= BATCH_BYTES {
+            if batch.is_full() {
                 pass(&mut batch);
                 batch.clear();
             }
@@ -95,13 +95,20 @@ fn decode<M: DiskMap>(
 }
 
 impl Batch {
-    fn clear(&mut self) {
+    /// Whether it should be loaded before more items are added.
+    pub fn is_full(&self) -> bool {
+        self.items.len() >= BATCH_ITEMS || self.data.len() >= BATCH_BYTES
+    }
+
+    /// Removes all items.
+    pub fn clear(&mut self) {
         self.items.clear();
         self.paths.clear();
         self.data.clear();
     }
 
-    fn push(&mut self, item: Item<'_>, hasher: NodeHasher) {
+    /// Copies and hashes an item.
+    pub fn push(&mut self, item: Item<'_>, hasher: NodeHasher) {
         self.items.push(match item {
             Item::Session { id, timeout_ms } => BatchItem::Session { id, timeout_ms },
             Item::Acl { key, list } => BatchItem::Acl { key, list },
@@ -116,7 +123,11 @@ impl Batch {
         });
     }
 
-    fn load(&self, loader: &mut TreeLoader) -> Result<(), tree::loader::LoadError> {
+    /// Adds the items to a tree, overlapping their cache misses.
+    ///
+    /// # Errors
+    /// They do not form a valid tree.
+    pub fn load(&self, loader: &mut TreeLoader) -> Result<(), tree::loader::LoadError> {
         loader.warm_up(self.items.iter().filter_map(|item| match item {
             BatchItem::Node(node) => Some(node.hashes),
             BatchItem::Session { .. } | BatchItem::Acl { .. } => None,

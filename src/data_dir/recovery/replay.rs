@@ -72,7 +72,7 @@ impl<'t> Applier<'t> {
 
     fn apply(&mut self, batch: &mut Batch) {
         let txns = &mut batch.txns[..batch.count];
-        self.tree.warm_up(txns.iter().filter_map(|(_, hashes)| *hashes));
+        self.tree.prefetch_txns(txns.iter().map(|(txn, hashes)| (txn, hashes)));
         for (txn, hashes) in txns {
             txn.op.adopt_large_data();
             let is_reconfig = matches!(txn.op, TxnOp::Reconfig(_));
