@@ -11,12 +11,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
-use runtime::run_with_sockets;
-use runtime::sleep;
+use runtime::{run_with_sockets, sleep};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::count::SecondStats;
 use crate::fault::Faults;
+use crate::host::StealTimer;
 use crate::outcome::MixResult;
 use crate::plan::{Access, Load, LoadError};
 use crate::search::RateSearch;
@@ -152,6 +152,7 @@ impl Load {
         progress: &dyn Fn(Progress<'_>),
     ) -> Result<MixResult, LoadError> {
         let faults = Faults::begin(&self.faults, &self.stop).map_err(LoadError::Thread)?;
+        let steal = StealTimer::start();
         fleet.begin_count(self.log.clone());
         let (begin, cpu) = (Instant::now(), thread_cpu());
         let seconds = async {
@@ -163,7 +164,7 @@ impl Load {
         future::or(fleet.load(pace, self.time), seconds).await?;
         let (elapsed, cpu) = (begin.elapsed(), thread_cpu() - cpu);
         let generator_share = cpu.as_secs_f64() / elapsed.as_secs_f64();
-        Ok(fleet.end_count(mix, pace, generator_share, faults.steps()))
+        Ok(fleet.end_count(mix, pace, generator_share, steal.percent(), faults.steps()))
     }
 }
 

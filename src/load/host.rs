@@ -70,6 +70,30 @@ pub fn floor(times: Percentiles) -> Floor {
     [times.p50, times.p99].map(|time| (time.as_secs_f64() * 1e7).round() / 10.0)
 }
 
+/// Measures the steal time: the share of all CPUs' time in which the hypervisor ran something else.
+#[derive(Clone, Copy, Debug)]
+pub struct StealTimer {
+    stolen_ticks: u64,
+    total_ticks: u64,
+}
+
+impl StealTimer {
+    /// Starts measuring. Without `/proc/stat`, the result is 0.
+    pub fn start() -> StealTimer {
+        let text = fs::read_to_string("/proc/stat").unwrap_or_default();
+        // The first line sums all CPUs. Steal is its eighth number, and the later ones repeat parts of the first two.
+        let ticks = text.split_whitespace().skip(1).take(8).map(|ticks| ticks.parse().unwrap_or(0));
+        StealTimer { stolen_ticks: ticks.clone().nth(7).unwrap_or(0), total_ticks: ticks.sum() }
+    }
+
+    /// Returns the steal time since the start, in percent.
+    pub fn percent(self) -> f64 {
+        let now = StealTimer::start();
+        let total = now.total_ticks.saturating_sub(self.total_ticks).max(1);
+        100.0 * now.stolen_ticks.saturating_sub(self.stolen_ticks) as f64 / total as f64
+    }
+}
+
 /// Returns the one-minute load average.
 ///
 /// # Errors

@@ -50,6 +50,8 @@ pub struct MixResult {
     pub count: LoadRecorder,
     /// The generator's share of one CPU.
     pub generator_share: f64,
+    /// The steal time of the generator's host, in percent.
+    pub steal_percent: f64,
     /// The faults that were injected.
     pub steps: Vec<FaultResult>,
     /// The availability of each active session.
@@ -116,7 +118,7 @@ pub(super) mod tests {
         count.on_second(at(2_000_000));
         let sessions = vec![SessionHealth::since(begin).on_success(at(latency_us)).on_success(at(2_000_000))];
         let (mix, pace) = ("set".parse().unwrap(), Pace::Even(0.5));
-        MixResult { mix, pace, count, generator_share: share, steps: Vec::new(), sessions }
+        MixResult { mix, pace, count, generator_share: share, steal_percent: 0.0, steps: Vec::new(), sessions }
     }
 
     #[test]

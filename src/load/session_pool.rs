@@ -345,13 +345,20 @@ impl SessionPool {
     ///
     /// # Panics
     /// If no measurement is running.
-    pub fn end_count(&self, mix: &Mix, pace: Pace, generator_share: f64, steps: Vec<FaultResult>) -> MixResult {
+    pub fn end_count(
+        &self,
+        mix: &Mix,
+        pace: Pace,
+        generator_share: f64,
+        steal_percent: f64,
+        steps: Vec<FaultResult>,
+    ) -> MixResult {
         let now = Instant::now();
         let mut count = self.recorder.take().expect("a measurement is running");
         count.end(now);
         let sessions =
             self.clients[..self.active_count].iter().map(|client| client.health.get().on_success(now)).collect();
-        MixResult { mix: mix.clone(), pace, count, generator_share, steps, sessions }
+        MixResult { mix: mix.clone(), pace, count, generator_share, steal_percent, steps, sessions }
     }
 
     /// Creates the benchmark's parent znode and the znodes below it.

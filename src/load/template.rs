@@ -53,6 +53,7 @@ impl Template {
         let path = node_path(parent, 0);
         Some(Template::new(&match operation {
             Operation::Get => get(path, false),
+            Operation::Watch => get(path, true),
             Operation::Set => set(path, &VALUE_MARK),
             Operation::Exists => Request::Exists(ExistsRequest { path: path.into(), watch: false }),
             Operation::Children => children(parent),
@@ -60,11 +61,15 @@ impl Template {
             Operation::Ephemeral => create(path, &VALUE_MARK, EPHEMERAL),
             Operation::Sequential => create(format!("{parent}/s"), &VALUE_MARK, SEQUENTIAL),
             Operation::Delete => delete(path),
-            Operation::Multi => {
+            Operation::Multi | Operation::Insert => {
                 let path = Some(Cow::from(path));
                 let check = CheckVersionRequest { path: path.clone(), version: ANY_VERSION };
                 let set = SetDataRequest { path, data: Some(&VALUE_MARK), version: ANY_VERSION };
-                Request::Multi(MultiRequest { ops: vec![MultiOp::Check(check), MultiOp::SetData(set)] })
+                let part = || MultiOp::Create(create_record(format!("{parent}/s"), b"the name of a part", SEQUENTIAL));
+                let (check, set) = (MultiOp::Check(check), MultiOp::SetData(set));
+                let ops =
+                    if operation == Operation::Insert { vec![check, part(), part(), set] } else { vec![check, set] };
+                Request::Multi(MultiRequest { ops })
             }
             Operation::Session | Operation::Lock | Operation::Notify => return None,
         }))
@@ -125,7 +130,11 @@ pub fn set(path: String, data: &[u8]) -> Request<'_> {
 
 /// Builds a create request with the open ACL.
 pub fn create(path: String, data: &[u8], flags: i32) -> Request<'_> {
-    Request::Create(CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(vec![Acl::open()]), flags })
+    Request::Create(create_record(path, data, flags))
+}
+
+fn create_record(path: String, data: &[u8], flags: i32) -> CreateRequest<'_> {
+    CreateRequest { path: Some(path.into()), data: Some(data), acl: Some(vec![Acl::open()]), flags }
 }
 
 /// Builds a delete request for any version.

@@ -46,11 +46,15 @@ pub enum Operation {
     Lock,
     /// setData on a watched znode. It completes when the last watcher is notified.
     Notify,
+    /// getData on a znode, with a watch that the next write of that znode fires.
+    Watch,
+    /// A multi like that of an insert in ClickHouse: it checks a znode, creates two sequential ones, and sets the first.
+    Insert,
 }
 
 impl Operation {
     /// All operations, in order of discriminant.
-    pub const ALL: [Operation; 12] = [
+    pub const ALL: [Operation; 14] = [
         Operation::Get,
         Operation::Set,
         Operation::Exists,
@@ -63,6 +67,8 @@ impl Operation {
         Operation::Session,
         Operation::Lock,
         Operation::Notify,
+        Operation::Watch,
+        Operation::Insert,
     ];
 
     /// Returns the name used in mixes and reports.
@@ -80,19 +86,22 @@ impl Operation {
             Operation::Session => "session",
             Operation::Lock => "lock",
             Operation::Notify => "notify",
+            Operation::Watch => "watch",
+            Operation::Insert => "insert",
         }
     }
 
     /// Returns whether the reply waits for a disk sync, or `None` if the operation needs several requests.
     pub fn waits_for_disk(self) -> Option<bool> {
         match self {
-            Operation::Get | Operation::Exists | Operation::Children => Some(false),
+            Operation::Get | Operation::Watch | Operation::Exists | Operation::Children => Some(false),
             Operation::Set
             | Operation::Create
             | Operation::Ephemeral
             | Operation::Sequential
             | Operation::Delete
-            | Operation::Multi => Some(true),
+            | Operation::Multi
+            | Operation::Insert => Some(true),
             Operation::Session | Operation::Lock | Operation::Notify => None,
         }
     }
@@ -136,7 +145,7 @@ impl FromStr for Mix {
         shares(text, operation).map(Mix).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
             expected: "weighted operations, as in get=3,set=1; the operations are get, set, exists, children, create, \
-                 ephemeral, sequential, delete, multi, session, lock and notify",
+                 ephemeral, sequential, delete, multi, session, lock, notify, watch and insert",
         })
     }
 }
@@ -321,12 +330,15 @@ impl TaskGenerator {
                 Some(node) => Task { operation, node, value_len: 0 },
                 None => self.create(Operation::Create),
             },
-            Operation::Get | Operation::Exists | Operation::Children | Operation::Lock => {
+            Operation::Get | Operation::Watch | Operation::Exists | Operation::Children | Operation::Lock => {
                 Task { operation, node: self.node(), value_len: 0 }
             }
-            Operation::Set | Operation::Sequential | Operation::Multi | Operation::Session | Operation::Notify => {
-                Task { operation, node: self.node(), value_len: self.value_len() }
-            }
+            Operation::Set
+            | Operation::Sequential
+            | Operation::Multi
+            | Operation::Insert
+            | Operation::Session
+            | Operation::Notify => Task { operation, node: self.node(), value_len: self.value_len() },
         }
     }
 

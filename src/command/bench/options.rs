@@ -76,10 +76,10 @@ pub(super) struct Options {
     /// Operations to run, with their relative weights. Separate several mixes with ; to run them in sequence. [default:
     /// get=3,set=1]
     ///
-    /// Reads: get, exists, and children (getChildren on the parent of the benchmark's znodes).
+    /// Reads: get, watch (a get with a watch), exists, and children (getChildren on the parent of the benchmark's znodes).
     ///
-    /// Writes: set, create, ephemeral, sequential, delete (of a znode made by create), and multi (checks and sets a
-    /// znode).
+    /// Writes: set, create, ephemeral, sequential, delete (of a znode made by create), multi (checks and sets a
+    /// znode), and insert (a multi that also creates two znodes).
     ///
     /// Compound operations: session (opens a session, creates an ephemeral znode and closes the session), lock
     /// (acquires a lock that all sessions contend for), and notify (sets a znode and waits until every watcher is
