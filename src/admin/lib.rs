@@ -57,6 +57,8 @@ use tls::{AdminTls, Certificate, Peer, Stream};
 
 /// Timeout for a status query to the server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for a status query that visits every connection or watch, which a busy server does in many slices.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum lifetime of a connection to the admin port, which may download a large tree over a slow link.
 const ADMIN_CONNECTION_LIFETIME_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The thread's nice value. Commits take priority over HTTP requests.
@@ -270,5 +272,7 @@ fn not_responding() -> AdminResponse {
 }
 
 async fn query_status(admin: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
-    timeout(QUERY_TIMEOUT, admin.status_queries.request(word)).await.ok().flatten()
+    let limit = if word.scans_clients() { SCAN_TIMEOUT } else { QUERY_TIMEOUT };
+    let report = timeout(limit, admin.status_queries.request(word)).await.ok().flatten();
+    report.filter(|report| report.is_complete || !word.scans_clients())
 }

@@ -10,6 +10,8 @@
 //! This module does not check whether a packet is allowed in the current protocol state. Of a transaction it checks
 //! only that its zxid matches the packet's.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ids::{Epoch, SessionId, Sid, Xid, Zxid};
 use proto::error::DecodeError;
@@ -59,7 +61,7 @@ pub struct ForwardedRequest {
     pub body: Bytes,
     /// The client's identities. ZooKeeper sends `None` for creating and closing sessions, but never for a request that
     /// is checked against an ACL.
-    pub identities: Option<Vec<Identity>>,
+    pub identities: Option<Arc<[Identity]>>,
 }
 
 /// A packet of the quorum port.
@@ -217,6 +219,11 @@ impl PacketParts {
         Ok(entry)
     }
 
+    fn into_entry(mut self) -> Result<Bytes, PacketError> {
+        let data = self.data.take().ok_or(PacketError::NoData(self.name))?;
+        self.entry(data)
+    }
+
     fn designated(&self) -> Result<(Sid, Bytes), PacketError> {
         let (sid, entry) = self.read(payload::decode_designated)?;
         Ok((Sid::new(sid.cast_unsigned()), entry))
@@ -289,8 +296,8 @@ fn from_leader(kind: i32, parts: PacketParts) -> Result<Option<PeerPacket>, Pack
         kind::SNAP => Packet::Snap { last: zxid },
         kind::NEW_LEADER => Packet::NewLeader { epoch: zxid.epoch(), config: config(&parts)? },
         kind::UP_TO_DATE => Packet::UpToDate,
-        kind::PROPOSAL => Packet::Proposal { zxid, entry: parts.entry(parts.read(|data| Ok(data.clone()))?)? },
-        kind::INFORM => Packet::Inform { zxid, entry: parts.entry(parts.read(|data| Ok(data.clone()))?)? },
+        kind::PROPOSAL => Packet::Proposal { zxid, entry: parts.into_entry()? },
+        kind::INFORM => Packet::Inform { zxid, entry: parts.into_entry()? },
         kind::COMMIT => Packet::Commit { zxid },
         kind::COMMIT_AND_ACTIVATE => Packet::CommitAndActivate { zxid, designated: parts.designated()?.0 },
         kind::INFORM_AND_ACTIVATE => {
@@ -409,7 +416,7 @@ impl<'p> Outgoing<'p> {
     }
 
     fn with(self, fill: impl FnOnce(&mut Vec<u8>)) -> Outgoing<'p> {
-        let mut data = Vec::new();
+        let mut data = Vec::with_capacity(32);
         fill(&mut data);
         Outgoing { data: Some(data), ..self }
     }

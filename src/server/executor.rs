@@ -45,7 +45,7 @@ use runtime::{Task, work};
 use security::certificates::Certificates;
 use status::command::FourLetterCommand;
 use status::status_report::StatusReport;
-use storage::{Disk, Wait};
+use storage::{Disk, Strategy, Wait};
 use tree::code::Code;
 use tuning::{Plan, Role};
 
@@ -176,7 +176,7 @@ impl<H: Host> ExecutorState<H> {
     /// Recovers the data, sends it to the executors that need a tree, and starts the log's tasks.
     async fn start_log(&mut self, ends: LogEnds, is_alone: bool) -> Result<(), RunError> {
         let (config, disk) = (&self.context.config, H::disk());
-        let strategy = recovery::strategy(config.local.storage.strategy);
+        let strategy = self.strategy(is_alone);
         let Recovery { mut tree, epochs, store, cost } =
             recovery::recover_or_heal::<H>(config, &self.paths, strategy).await?;
         let epochs = founder::take_marker(&disk, config, &store, epochs).await?;
@@ -229,6 +229,18 @@ impl<H: Host> ExecutorState<H> {
             sync_warning: Duration::from_millis(self.context.config.local.storage.sync_warning_ms.into()),
             wait: Rc::new(RefCell::new(self.wait_rule(is_alone))),
             requests: Rc::clone(&self.requests),
+        }
+    }
+
+    /// Chooses how the log is written. On a member's shared executor, one direct operation needs no worker thread, and does not
+    /// block on a slow disk. It cannot be retried, so it is the default only where a full disk cannot make it fail.
+    fn strategy(&self, is_alone: bool) -> Strategy {
+        let is_shared = self.context.has_peers && !is_alone;
+        match self.context.config.local.storage.strategy {
+            LogStrategy::Auto if is_shared && H::disk().overwrites_in_place(&self.paths.log_base) => {
+                Strategy::DirectDsync
+            }
+            configured => recovery::strategy(configured),
         }
     }
 

@@ -281,7 +281,9 @@ impl<T: Send + 'static> Inlet<T> {
             Inlet::Near(near) => loop {
                 near.has_task.set(true);
                 let was_full = near.is_full();
-                let queue = mem::take(&mut *near.queue.borrow_mut());
+                // The next batch is probably as long, and would otherwise be copied each time it grows.
+                let len = near.queue.borrow().len().min(BATCHES_MAX * BATCH_LEN_MAX);
+                let queue = if len == 0 { VecDeque::new() } else { near.queue.replace(VecDeque::with_capacity(len)) };
                 near.waiting_bytes.set(0);
                 if was_full {
                     near.mailbox_room.notify();

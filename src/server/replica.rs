@@ -48,6 +48,7 @@ use runtime::clock::Now;
 use runtime::notify::Notify;
 use status::command::FourLetterCommand;
 use status::roles::{ReplicaStatus, RoleStatus, StatusQueryId};
+use status::scan::{Page, Scan, SessionScope};
 use tree::prep::PrepSettings;
 use tree::reaper::ReaperSweep;
 use tree::session::SessionTracker;
@@ -55,7 +56,7 @@ use tree::tree::Tree;
 
 use crate::link::messages::{FromLink, ToLink};
 use crate::mailbox::Outlet;
-use crate::mailbox::messages::{FromLog, ToFrontend, ToLog, ToReplica};
+use crate::mailbox::messages::{FromLog, PageRequest, ToFrontend, ToLog, ToReplica};
 use crate::monitor;
 use announce::Announcer;
 use clients::Clients;
@@ -177,6 +178,7 @@ impl Replica {
             ToReplica::Touch(session) => self.with_requests(now, |requests, _| requests.touch(session)),
             ToReplica::QueryStatus(query, command) => self.start_status_query(query, command, now),
             ToReplica::Status(id, status) => self.clients.frontends.post(id.frontend, ToFrontend::Status(id, status)),
+            ToReplica::ReadPage(request) => self.read_page(request),
             ToReplica::Control(call) => self.with_requests(now, |requests, controls| controls.start(requests, call)),
             ToReplica::Described(reply) => {
                 self.with_requests(now, |requests, controls| controls.route(requests, *reply))
@@ -243,6 +245,11 @@ impl Replica {
     /// Makes a member stop serving, and fetch the state from a leader that the other members elect or keep.
     pub fn replace_diverged_tree(&mut self, now: Now) {
         self.drive(now, |driver| driver.replace_diverged_tree());
+    }
+
+    /// Whether [`announce`](Replica::announce) may have anything to do. Between terms, it may begin the next one.
+    pub(crate) fn may_announce(&self) -> bool {
+        !self.role.is_serving() || self.has_backlog()
     }
 
     /// Continues with the work that earlier turns have left over, and announces committed transactions. It does at most
@@ -379,6 +386,10 @@ impl Replica {
         let member = member.as_deref_mut().map(|(member, _)| member);
         announcer.announce_slice(&mut Requests { role, clients, db, member, metrics, now });
         self.drive(now, |driver| driver.begin_term_if_applied());
+        self.has_backlog()
+    }
+
+    fn has_backlog(&self) -> bool {
         self.db.committed_txns().next().is_some()
             || self.can_resume_held()
             || (self.role.sequencer().is_some_and(Sequencer::has_expired)
@@ -405,27 +416,40 @@ impl Replica {
 
     /// Sends the replica's part of a status query to the frontend that started it, and asks every frontend for its own.
     fn start_status_query(&mut self, query: StatusQueryId, command: FourLetterCommand, now: Now) {
-        let by_expiry = |sessions: &SessionTracker| {
-            let buckets = sessions.buckets().filter(|_| command == FourLetterCommand::Dump);
-            buckets.map(|(due, ids)| (due, ids.collect())).collect()
-        };
         let ensemble = self.drive(now, |driver| driver.status(command));
-        let locals = self.clients.sessions.locals();
-        let locals = (locals.are_enabled() || self.role.is_read_only()).then(|| locals.tracker());
+        let locals = self.tracker(SessionScope::Local);
         let status = RoleStatus::Replica(ReplicaStatus {
             metrics: command.needs_metrics().then(|| self.metrics.clone()),
             local_sessions: locals.map_or(0, SessionTracker::len),
             outstanding: self.outstanding(),
             has_room: self.db.log().room() != LogRoom::Out,
             ensemble,
-            expiries: self.role.sequencer().map(Sequencer::tracker).map(by_expiry),
-            local_expiries: locals.map(by_expiry),
+            expiries: self.tracker(SessionScope::Global).map(|_| Vec::new()),
+            local_expiries: locals.map(|_| Vec::new()),
         });
         if command == FourLetterCommand::Srst {
             self.metrics.reset();
         }
         self.clients.frontends.post_to_all(|| ToFrontend::QueryStatus(query, command));
         self.clients.frontends.post(query.frontend, ToFrontend::Status(query, Box::new(status)));
+    }
+
+    fn read_page(&self, request: Box<PageRequest>) {
+        let Scan::Expiries(scope, first) = request.scan else {
+            return self.clients.frontends.post(request.frontend, ToFrontend::ReadPage(request));
+        };
+        if let Some(tracker) = self.tracker(scope) {
+            drop(request.reply.send(Page::of_expiries(tracker, scope, first)));
+        }
+    }
+
+    /// Returns a session tracker, if this server uses it in its current role.
+    fn tracker(&self, scope: SessionScope) -> Option<&SessionTracker> {
+        let locals = self.clients.sessions.locals();
+        match scope {
+            SessionScope::Global => self.role.sequencer().map(Sequencer::tracker),
+            SessionScope::Local => (locals.are_enabled() || self.role.is_read_only()).then(|| locals.tracker()),
+        }
     }
 }
 

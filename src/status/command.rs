@@ -95,6 +95,12 @@ impl FourLetterCommand {
         )
     }
 
+    /// Returns whether the command may visit every connection or watch. An incomplete result must be reported as such.
+    pub const fn scans_clients(self) -> bool {
+        use FourLetterCommand::{Cons, Crst, Dump, Stat, Wchc, Wchp, Wchs};
+        matches!(self, Cons | Crst | Dump | Stat | Wchc | Wchp | Wchs)
+    }
+
     /// Returns whether a member without a leader refuses the command.
     pub const fn needs_a_leader(self) -> bool {
         use FourLetterCommand::{Conf, Cons, Crst, Dirs, Dump, Hash, Mntr, Srst, Srvr, Stat, Wchc, Wchp, Wchs};

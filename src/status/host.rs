@@ -43,8 +43,14 @@ pub fn user() -> (String, String) {
 }
 
 /// Returns the number of open file descriptors, or -1 if it is unavailable.
+///
+/// Since Linux 6.2, this is the size of their directory. Older kernels must list it, so an executor must not call this.
 pub fn open_descriptors() -> i64 {
-    fs::read_dir("/proc/self/fd").map_or(-1, |entries| entries.count() as i64)
+    const DIRECTORY: &str = "/proc/self/fd";
+    match fs::metadata(DIRECTORY).map(|directory| directory.len()) {
+        Ok(count @ 1..) => count.cast_signed(),
+        _ => fs::read_dir(DIRECTORY).map_or(-1, |entries| entries.count() as i64),
+    }
 }
 
 /// Returns the file descriptor limit, or -1 if there is none.

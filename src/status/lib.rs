@@ -1,11 +1,14 @@
 //! A server's status: what its roles report, and the text of the four-letter commands.
 
 mod aliases;
+pub mod collector;
 pub mod command;
 pub mod host;
 pub mod mntr;
 pub mod report;
 pub mod roles;
 pub mod samples;
+pub mod scan;
 pub mod status_report;
+pub mod text;
 pub mod top;

@@ -11,15 +11,12 @@ use metrics::families::{self, line};
 use metrics::{Metrics, Sizes, namespaces};
 use tls::expiry;
 use tree::quota::QuotaText;
-use tree::tree::Tree;
 
 use crate::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode};
-use crate::samples;
+use crate::{host, samples};
 
 /// ZooKeeper treats this value as text, although it is numeric.
 const MASTER: &str = "zk_observer_master_id";
-/// Where quotas are kept.
-const QUOTA_ROOT: &str = "/zookeeper/quota";
 
 /// Returns the full `mntr` output in the format of the configured metrics provider. With the Prometheus provider,
 /// ZooKeeper prints that provider's samples, and agents expect those names.
@@ -97,23 +94,25 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
     }
 }
 
-/// Writes the limits and usage of all quotas, summed by first path component. A hard limit takes precedence over a soft
-/// one.
-pub fn quotas(out: &mut String, tree: &Tree) {
-    let mut sums: BTreeMap<String, [Option<i64>; 4]> = BTreeMap::new();
-    let mut unseen = vec![QUOTA_ROOT.to_owned()];
-    while let Some(path) = unseen.pop() {
-        let Some(node) = tree.get(&path) else { continue };
-        let names = node.children().filter(|name| !name.starts_with("zookeeper_"));
-        unseen.extend(names.map(|name| format!("{path}/{name}")));
-        let read = |name: &str| {
-            tree.get(&format!("{path}/{name}"))
-                .map(|node| node.data().map_or(Vec::new(), |data| data.as_slice().to_vec()))
-        };
-        let Some(limits) = read("zookeeper_limits") else { continue };
-        let usage = read("zookeeper_stats").unwrap_or_default();
-        let limits = QuotaText::parse(&limits).unwrap_or_default();
-        let usage = QuotaText::parse(&usage).unwrap_or_default();
+/// Inserts the number of open descriptors before their limit. An executor must not call this.
+pub(crate) fn insert_open_descriptors(gauges: &mut String) {
+    let rest = gauges.split_off(gauges.find("zk_max_file_descriptor_count").unwrap_or(gauges.len()));
+    line(gauges, "", "open_file_descriptor_count", host::open_descriptors());
+    gauges.push_str(&rest);
+}
+
+/// The limits and usage of quotas, summed by first path component.
+#[derive(Debug, Default)]
+pub(crate) struct QuotaSums(BTreeMap<String, [Option<i64>; 4]>);
+
+impl QuotaSums {
+    /// Adds the quota of `path`. A hard limit takes precedence over a soft one.
+    pub fn add(&mut self, path: &str, limits: &[u8], usage: &[u8]) {
+        if path.contains("/zookeeper_") {
+            return;
+        }
+        let limits = QuotaText::parse(limits).unwrap_or_default();
+        let usage = QuotaText::parse(usage).unwrap_or_default();
         let pick = |hard: i64, soft: i64| if hard > -1 { hard } else { soft };
         let values = [
             pick(limits.count_hard_limit(), limits.count()),
@@ -121,17 +120,20 @@ pub fn quotas(out: &mut String, tree: &Tree) {
             usage.count(),
             usage.bytes(),
         ];
-        let namespace = path[QUOTA_ROOT.len()..].split('/').nth(1).unwrap_or_default();
-        let sum = sums.entry(namespaces::quota_key(namespace)).or_default();
+        let namespace = path.split('/').nth(1).unwrap_or_default();
+        let sum = self.0.entry(namespaces::quota_key(namespace)).or_default();
         for (sum, value) in sum.iter_mut().zip(values).filter(|(_, value)| *value > -1) {
-            *sum = Some(sum.unwrap_or(0) + value);
+            *sum = Some(sum.unwrap_or(0).saturating_add(value));
         }
     }
-    let names = ["quota_count_limit", "quota_bytes_limit", "quota_count_usage", "quota_bytes_usage"];
-    for (namespace, sum) in &sums {
-        for (name, value) in names.iter().zip(sum) {
-            // ZooKeeper reports -1 if there is no limit.
-            line(out, &format!("{namespace}_"), &format!("{name}_per_namespace"), value.unwrap_or(-1));
+
+    pub fn write(&self, out: &mut String) {
+        let names = ["quota_count_limit", "quota_bytes_limit", "quota_count_usage", "quota_bytes_usage"];
+        for (namespace, sum) in &self.0 {
+            for (name, value) in names.iter().zip(sum) {
+                // ZooKeeper reports -1 if there is no limit.
+                line(out, &format!("{namespace}_"), &format!("{name}_per_namespace"), value.unwrap_or(-1));
+            }
         }
     }
 }

@@ -28,9 +28,12 @@ pub enum RoleStatus {
     Replica(ReplicaStatus),
 }
 
-/// The status of a frontend. Only the fields that the command needs are filled in.
-#[derive(Debug, Default)]
+/// The status of a frontend. Only the fields that the command needs are filled in. The frontend leaves the
+/// lists to the [collector](crate::collector).
+#[derive(Clone, Debug, Default)]
 pub struct FrontendStatus {
+    /// The frontend's index.
+    pub index: u16,
     /// The frontend's metrics.
     pub metrics: Option<Metrics>,
     /// The number of connections.
@@ -61,8 +64,8 @@ pub struct FrontendStatus {
     pub seen: TopSamples,
 }
 
-/// The status of the replica.
-#[derive(Debug, Default)]
+/// The status of the replica. It leaves the lists of sessions empty, for the [collector](crate::collector).
+#[derive(Clone, Debug, Default)]
 pub struct ReplicaStatus {
     /// The replica's metrics.
     pub metrics: Option<Metrics>,

@@ -8,8 +8,10 @@ use crate::report::ServerSummary;
 use crate::roles::{FrontendStatus, Mode, ReplicaStatus};
 
 /// A server's status. The fields up to `root_acl` are always set; the others only if the command needs them.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct StatusReport {
+    /// Whether every role has delivered all of its data.
+    pub is_complete: bool,
     /// The server's mode.
     pub mode: Mode,
     /// The summary that `srvr` prints.
@@ -34,6 +36,8 @@ pub struct StatusReport {
     pub replica: ReplicaStatus,
     /// `dump`: the ephemeral nodes of each session.
     pub ephemerals: Vec<(SessionId, Vec<String>)>,
+    /// `dump`: the global sessions with their timeouts in ms, if another member tracks their expiry.
+    pub known_sessions: Vec<(SessionId, i32)>,
     /// `hash`: digests of the tree, oldest first.
     pub digests: Vec<(Zxid, u64)>,
 }

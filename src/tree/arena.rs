@@ -41,9 +41,9 @@ impl<T: Default> Arena<T> {
         core::mem::take(&mut self[at])
     }
 
-    /// Iterates over all slots, including freed ones.
-    pub(crate) fn slots(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0..).zip(self.chunks.iter().flatten())
+    /// Returns the value in a slot, which may be freed, or `None` after the last slot.
+    pub(crate) fn get(&self, at: u32) -> Option<&T> {
+        self.chunks.get(at as usize / CHUNK)?.get(at as usize % CHUNK)
     }
 }
 

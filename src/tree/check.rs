@@ -28,7 +28,7 @@ impl Tree {
         }
         assert_eq!((count, sum, size_bytes), (self.node_count(), self.digest(), self.size_bytes));
         let owned: usize = self.ephemerals.values().map(|own| own.len()).sum();
-        assert_eq!(owned, self.ephemeral_count);
+        assert_eq!(owned, self.ephemeral_count());
     }
 
     fn check_node(&self, id: NodeId) {

@@ -136,6 +136,11 @@ fn quota_node(path: &str) -> Option<QuotaNode<'_>> {
 }
 
 impl Tree {
+    /// Returns the paths that have a quota, in order, from `first` on.
+    pub fn quotas_from(&self, first: &str) -> impl Iterator<Item = &str> {
+        self.quotas.iter_from(first)
+    }
+
     /// Updates quotas after a node with `bytes` of data was created at `path`.
     pub(crate) fn quota_created(&mut self, path: &str, bytes: usize) {
         match quota_node(path) {

@@ -201,12 +201,22 @@ impl SessionTracker {
         self.by_id.is_empty()
     }
 
-    /// Returns each bucket's expiry time and sessions, in time order, for the `dump` command.
-    pub fn buckets(&self) -> impl Iterator<Item = (Millis, impl Iterator<Item = SessionId>)> {
+    /// Returns each bucket's expiry time and sessions, in time order.
+    #[cfg(test)]
+    fn buckets(&self) -> impl Iterator<Item = (Millis, impl Iterator<Item = SessionId>)> {
         self.buckets.iter().map(move |(&expiry, &head)| {
             let follow = move |&at: &u32| Some(self.slots[at as usize].next).filter(|&next| next != NONE);
             let chain = core::iter::successors(Some(head), follow);
             (Millis::new(expiry), chain.map(|at| SessionId::new(self.slots[at as usize].id)))
+        })
+    }
+
+    /// Returns each slot from `first` on, with its open session and that session's expiry time. A session never changes
+    /// its slot.
+    pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(SessionId, Millis)>)> {
+        (first..).map_while(|at| {
+            let slot = self.slots.get(at as usize)?;
+            Some((at, (!slot.is_closing).then(|| (SessionId::new(slot.id), Millis::new(slot.expiry)))))
         })
     }
 

@@ -119,8 +119,7 @@ impl Tree {
     /// If a snapshot is already in progress.
     pub fn begin_snapshot(&mut self) -> SnapshotHead {
         assert!(self.snapshot.is_none(), "one snapshot at a time");
-        let mut sessions: Vec<_> = self.sessions.iter().map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
-        sessions.sort_unstable();
+        let sessions: Vec<_> = self.sessions.iter().map(|(&id, &timeout_ms)| (id, timeout_ms)).collect();
         let head = SnapshotHead {
             zxid: self.last_zxid,
             digest: self.digest(),

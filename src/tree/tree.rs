@@ -7,6 +7,7 @@
 //! operation, the digest is the sum over all nodes and all counts are accurate.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use bytes::Bytes;
@@ -39,10 +40,12 @@ pub struct Tree {
     pub(crate) index: Index,
     pub(crate) acls: AclTable,
     pub(crate) options: TreeOptions,
-    pub(crate) sessions: NumberMap<i64, i32>,
+    pub(crate) sessions: BTreeMap<i64, i32>,
     /// The last fence of each open session that its client has resumed. Snapshots do not contain this.
     pub(crate) resumed_at: NumberMap<i64, Zxid>,
     pub(crate) ephemerals: NumberMap<i64, NumberSet<NodeId>>,
+    /// The nodes in `ephemerals`, in an order in which a scan can resume.
+    pub(crate) ephemeral_ids: IdSet,
     pub(crate) containers: IdSet,
     pub(crate) ttls: IdSet,
     pub(crate) quotas: QuotaPaths,
@@ -56,7 +59,6 @@ pub struct Tree {
     pub(crate) seed: u64,
     digest: u64,
     pub(crate) digest_check: digest::DigestCheck,
-    pub(crate) ephemeral_count: usize,
     pub(crate) size_bytes: u64,
 }
 
@@ -89,9 +91,10 @@ impl Tree {
             index: Index::new(),
             acls: AclTable::new(seed),
             options,
-            sessions: NumberMap::default(),
+            sessions: BTreeMap::new(),
             resumed_at: NumberMap::default(),
             ephemerals: NumberMap::default(),
+            ephemeral_ids: IdSet::default(),
             containers: IdSet::default(),
             ttls: IdSet::default(),
             quotas: QuotaPaths::default(),
@@ -104,7 +107,6 @@ impl Tree {
             seed,
             digest: 0,
             digest_check: digest::DigestCheck::default(),
-            ephemeral_count: 0,
             size_bytes: 0,
         };
         tree.add_root();
@@ -188,12 +190,17 @@ impl Tree {
 
     /// Returns the number of ephemerals across all sessions.
     pub fn ephemeral_count(&self) -> usize {
-        self.ephemeral_count
+        self.ephemeral_ids.len()
     }
 
-    /// Returns all sessions and their timeouts in milliseconds, in arbitrary order.
+    /// Returns all sessions and their timeouts in milliseconds, ordered by id.
     pub fn sessions(&self) -> impl ExactSizeIterator<Item = (SessionId, i32)> {
         self.sessions.iter().map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
+    }
+
+    /// Like [`Tree::sessions`], but skips the ids below `first`.
+    pub fn sessions_from(&self, first: SessionId) -> impl Iterator<Item = (SessionId, i32)> {
+        self.sessions.range(first.to_i64()..).map(|(&id, &timeout_ms)| (SessionId::new(id), timeout_ms))
     }
 
     /// Returns whether a session was created by a transaction and has not been closed.
@@ -214,9 +221,15 @@ impl Tree {
         }
     }
 
-    /// Returns each session that owns ephemerals, with their paths, for the `dump` command.
+    /// Returns each session that owns ephemerals, with their paths.
     pub fn ephemeral_owners(&self) -> impl Iterator<Item = (SessionId, impl Iterator<Item = String>)> {
         self.ephemerals.iter().map(|(&session, ids)| (SessionId::new(session), ids.iter().map(|&id| self.path_of(id))))
+    }
+
+    /// Returns the slot, owner and path of each ephemeral from slot `first` on. A node never changes its slot.
+    pub fn ephemerals_from(&self, first: u32) -> impl Iterator<Item = (u32, SessionId, String)> {
+        core::iter::successors(self.ephemeral_ids.next_from(first), |id| self.ephemeral_ids.next_from(id + 1))
+            .map(|id| (id, SessionId::new(self.slab[id].owner), self.path_of(id)))
     }
 
     /// Returns the paths of the ephemerals of `session` that start with `prefix` (compared as strings, not by
@@ -377,7 +390,7 @@ impl Tree {
             Owner::None => {}
             Owner::Session(session) => {
                 self.ephemerals.entry(session).or_default().insert(id);
-                self.ephemeral_count += 1;
+                self.ephemeral_ids.insert(id);
             }
             Owner::Container => _ = self.containers.insert(id),
             Owner::Ttl(_) => _ = self.ttls.insert(id),
@@ -393,7 +406,7 @@ impl Tree {
                 if own.is_empty() {
                     self.ephemerals.remove(&session);
                 }
-                self.ephemeral_count -= 1;
+                self.ephemeral_ids.remove(id);
             }
             Owner::Container => _ = self.containers.remove(id),
             Owner::Ttl(_) => _ = self.ttls.remove(id),

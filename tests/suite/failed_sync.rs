@@ -48,7 +48,7 @@ fn write_and_expect_exit(server: &mut Server, session: &mut Session) {
 on_each_driver!(a_disk_that_fails_stops_the_server);
 
 fn a_disk_that_fails_stops_the_server(driver: Driver) {
-    for strategy in STRATEGIES {
+    for strategy in STRATEGIES.into_iter().chain(["direct-dsync"]) {
         let (mut server, mut session) =
             start(Settings::new().driver(driver).file_system(FileSystem::Ext4, 512), strategy);
         server.disk().expect("it has its own").fail();

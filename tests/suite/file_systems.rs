@@ -1,17 +1,19 @@
 //! The file systems that operators use. The server must run on each, and on a full disk it must reject writes, serve
 //! reads, and lose no data.
 
+use std::time::Duration;
 use std::{fs, thread};
 
 use support::client::Session;
 use support::disk::FileSystem;
+use support::ensemble::{self, Ensemble};
 use support::four_letter::metric;
 use support::server::{Server, Settings};
 use support::wait::until;
 use support::wire::code;
 
 use crate::layouts::on_each_layout;
-use crate::start;
+use crate::{start, under_test};
 
 /// mkfs.xfs needs at least 300 MiB.
 const DISK_MIB: u64 = 320;
@@ -131,4 +133,24 @@ fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
         assert_eq!(session.get("/small", false).expect(layout).0, Some(b"beside".to_vec()), "{layout}");
         assert!((0..3).all(|writer| session.exists(&format!("/long-{writer}"), false).is_ok()), "{layout}");
     });
+}
+
+/// Regression: a member wrote on its executor, so its reads waited for the disk.
+#[test]
+fn a_member_answers_reads_while_its_disk_stalls() {
+    for strategy in ["auto", "buffered"] {
+        let settings = ensemble::Settings::new().disks_that_stall().line("ringkeeper.log.strategy", strategy);
+        let ensemble =
+            Ensemble::start(&[under_test(), under_test(), under_test()], settings.line("ringkeeper.layout", "single"));
+        let leader = ensemble.wait_for_agreement();
+        let follower = (leader + 1) % 3;
+        let (mut writer, mut reader) = (ensemble.session(leader), ensemble.session(follower));
+        let _stall = ensemble.stall_disk(follower);
+        // The member relies on its last fast sync for this long.
+        thread::sleep(Duration::from_secs(1));
+        for number in 0..3 {
+            writer.create(&path(number), b"", 0).expect("two disks work");
+            until("the follower has the znode", || reader.exists(&path(number), false).is_ok());
+        }
+    }
 }

@@ -70,7 +70,7 @@ fn captured_packets_decode_to_the_expected_values() {
     assert_eq!(captured("q16"), PeerPacket::Zab(commit));
     let PeerPacket::Request(create) = captured("j1_REQUEST_type_1_") else { panic!() };
     assert_eq!((create.session, create.cxid, create.opcode), (session, Xid::new(1), 1));
-    assert_eq!(create.identities, Some(vec![Identity::new("ip", "127.0.0.1")]));
+    assert_eq!(create.identities, Some([Identity::new("ip", "127.0.0.1")].into()));
 }
 
 #[test]

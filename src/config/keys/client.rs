@@ -20,7 +20,7 @@ pub(super) const KEYS: &[Key] = &[
     key("maxCnxns", Property, ValueKind::Raised { floor: 0, max: I32_MAX, unit: "connections; 0 means no limit" }, "0")
         .about("The maximum total number of client connections."),
     key("globalOutstandingLimit", Property, positive("requests"), "1000")
-        .about("Above this many requests in the pipeline, connections that have one outstanding are not read."),
+        .about("Above this many requests in the pipeline, connections that have one outstanding wait their turn."),
     key("clientTcpKeepAlive", Property, ValueKind::Bool, "false").about("Enables TCP keepalive on client connections."),
     key("nio.sessionlessCnxnTimeout", Property, positive("ms"), "10000")
         .about("How long a connection may stay open without requesting a session."),

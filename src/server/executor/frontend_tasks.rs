@@ -1,5 +1,7 @@
 //! The background tasks of a frontend. Those of its connections are in `connections.rs`.
 
+pub(super) mod reports;
+
 use std::rc::Rc;
 
 use config::Config;

@@ -140,6 +140,7 @@ impl<H: Host> ExecutorState<H> {
         runtime::spawn(frontend_tasks::flush_rest(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::check_connections(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::time_out_status_queries(Rc::clone(roles))).detach();
+        frontend_tasks::reports::start(roles);
         runtime::spawn(frontend_tasks::deliver_kerberos_results(Rc::clone(roles))).detach();
         runtime::spawn(frontend_tasks::apply_reloads(Rc::clone(roles), self.context.reloads.clone())).detach();
         let orders = self.context.shared.shedding.orders[usize::from(number)].clone();

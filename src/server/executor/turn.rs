@@ -30,8 +30,8 @@ use super::wiring::ReplicaInlets;
 use crate::frontend::Frontend;
 use crate::link::links::Links;
 use crate::link::messages::FromLink;
-use crate::mailbox::Inlet;
 use crate::mailbox::messages::{FromLog, ToFrontend, ToReplica};
+use crate::mailbox::{BATCH_LEN_MAX, Inlet};
 use crate::replica::Replica;
 use client_gate::{ClientGate, ROUND_MAX};
 use timing::{Cause, TurnTimes};
@@ -159,6 +159,10 @@ impl Roles {
         let work = Slice::begin();
         let result = act();
         self.deliver_messages(now);
+        // The replica may post while it sends its output, for example that the log has caught up.
+        while self.drain_to_frontend(now) {
+            self.deliver_messages(now);
+        }
         self.measure_turn(cause, now, work);
         inspector::on_turn(self, work.units());
         result
@@ -272,6 +276,9 @@ impl Roles {
 
     /// Does one `slice` of the replica's pending work, and leaves the rest to `work_off_backlog`.
     fn announce(&self, slice: impl FnOnce(&mut Replica, Now) -> bool) {
+        if !self.replica().may_announce() {
+            return self.has_backlog.set(false);
+        }
         let now = Now::read();
         self.has_backlog.set(self.turn(Cause::Commits, now, || slice(&mut self.replica(), now)));
         if self.has_backlog.get() {
@@ -289,17 +296,22 @@ impl Roles {
     async fn receive_from_far_frontend(self: Rc<Self>, inlet: Inlet<ToReplica>) {
         let has_room = Rc::new(Notify::default());
         self.has_room.borrow_mut().push(Rc::clone(&has_room));
-        let mut yielded_at = Duration::ZERO;
+        let (mut yielded_at, mut taken) = (Duration::ZERO, 0);
         loop {
             if self.replica().is_congested() {
                 has_room.wait().await;
             }
             let Some(messages) = inlet.receive().await else { return };
             let now = Now::read();
+            taken += messages.len();
             self.replica().prefetch_requests(&messages);
             self.turn(Cause::Requests, now, || handle_all(&mut self.replica(), messages.into_iter(), now));
-            // Let a link or a log on this executor start on these writes, even if the next batch is already waiting.
-            future::yield_now().await;
+            // Let a link or a log on this executor start, but not after each small batch: the log would conclude that the
+            // server is idle, and block the thread for its sync.
+            if taken >= BATCH_LEN_MAX {
+                taken = 0;
+                future::yield_now().await;
+            }
             self.yield_if_due(&mut yielded_at).await;
         }
     }

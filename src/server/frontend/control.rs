@@ -12,14 +12,16 @@ use proto::record::{ControlCaller, ControlEnvelope, ControlMessage, ControlReply
 use runtime::clock::Now;
 use security::audit::{AuditEvent, AuditOutcome};
 use security::control::{identities, is_allowed};
+use status::command::FourLetterCommand;
 use status::report::{self, ConnStatus, java_address};
+use status::status_report::StatusReport;
+use status::text::{self, TextOptions};
 use tree::acl::perms;
 use tree::code::Code;
 
 use super::auth::Authenticator;
 use super::auth::audit::{Auditor, user_names};
 use super::context::Context;
-use super::inspect::status_query::StatusQuery;
 use super::pipeline::RequestContext;
 use super::responder::Responder;
 use super::settings::FrontendSettings;
@@ -103,33 +105,54 @@ fn audit_control(
     auditor.batch.add_with_target(audit, &event, Some(&target));
 }
 
-/// Returns the reply to a status request. `summary` is the output of `srvr`.
+/// What the reply to a status request needs from the tree.
+#[derive(Clone, Copy)]
+pub struct StatusScope {
+    wanted: SessionId,
+    has_session: bool,
+    shows_ids: bool,
+}
+
+impl StatusScope {
+    pub fn new(context: &Context, envelope: &ControlEnvelope) -> StatusScope {
+        let (wanted, shows_ids) = match &envelope.message {
+            ControlMessage::Request { request: ControlRequest::Status { session, .. }, caller } => {
+                (SessionId::new(*session), shows_session_ids(context, caller))
+            }
+            _ => (SessionId::NONE, false),
+        };
+        StatusScope { wanted, has_session: context.tree.borrow().has_session(wanted), shows_ids }
+    }
+}
+
+pub fn overloaded() -> ControlReply {
+    ControlReply::Refused { reason: "the member is overloaded; try again".to_owned() }
+}
+
+/// Returns the reply to a status request. It sorts all connections, so an executor must not call it.
 pub fn status(
-    context: &Context,
     envelope: &ControlEnvelope,
-    query: &StatusQuery,
-    summary: String,
-    now: Now,
+    scope: StatusScope,
+    report: &StatusReport,
+    options: TextOptions,
 ) -> ControlReply {
-    let (wanted, shows_ids) = match &envelope.message {
-        ControlMessage::Request { request: ControlRequest::Status { session, .. }, caller } => {
-            (SessionId::new(*session), shows_session_ids(context, caller))
-        }
-        _ => (SessionId::NONE, false),
-    };
+    if !report.is_complete {
+        return overloaded();
+    }
+    let (StatusScope { wanted, has_session, shows_ids }, now) = (scope, options.now);
     let is_listed = |conn: &&ConnStatus| {
         conn.session.as_ref().is_some_and(|session| wanted == SessionId::NONE || session.id == wanted)
     };
     let listed =
-        busiest_first(query.frontends.iter().flat_map(|frontend| &frontend.conns).filter(is_listed).collect(), now);
+        busiest_first(report.frontends.iter().flat_map(|frontend| &frontend.conns).filter(is_listed).collect(), now);
     let lines: Vec<String> = envelope.fit(listed.iter().map(|conn| cons_line(conn, shows_ids))).collect();
-    let ensemble = query.replica.ensemble.as_ref();
+    let ensemble = report.replica.ensemble.as_ref();
     ControlReply::Status {
         member: envelope.to,
         leader: ensemble.and_then(|ensemble| ensemble.leader).map_or(NO_MEMBER, |sid| sid.to_u64().cast_signed()),
         epoch: ensemble.map_or(0, |ensemble| ensemble.epoch.into()),
-        has_session: context.tree.borrow().has_session(wanted),
-        summary,
+        has_session,
+        summary: text::format(FourLetterCommand::Srvr, report, options),
         connections: lines.concat(),
         average_rates: listed[..lines.len()].iter().map(|conn| average_rate(conn, now)).collect(),
         unlisted_count: (listed.len() - lines.len()) as i64,

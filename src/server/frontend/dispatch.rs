@@ -83,7 +83,8 @@ impl Dispatcher<'_> {
                 None => pass.on_frame_handled(),
             }
         };
-        let Responder { conn, budget, stats, metrics, now, .. } = &mut self.client;
+        let Responder { conn, context, budget, stats, metrics, now, .. } = &mut self.client;
+        self.intake.backpressure.end_pass(pass, conn, inbox, context);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
             budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
         }

@@ -3,28 +3,25 @@
 
 pub(crate) mod conf;
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::mem;
 
 use client::roster;
-use ids::{Millis, SessionId};
 use metrics::families::line;
 use metrics::{Counter, decimal_text};
 use net::buffer::ReceiveBuffer;
-use output::dates::java_date;
 use output::logging;
 use proto::VERSION_TEXT;
 use runtime::clock::Now;
 use status::command::FourLetterCommand;
 use status::host::{self, environment};
 use status::mntr;
-use status::report::{self, Bucket, ConnStatus, GlobalSessions, ServerSummary, Sessions};
-use status::roles::{Expiries, FrontendStatus, Mode, by_path, watch_totals};
+use status::report::ServerSummary;
+use status::roles::{FrontendStatus, Mode};
 use status::status_report::StatusReport;
+use status::text::{INCOMPLETE, NOT_SERVING, TextOptions};
 use tree::acl::AclList;
-use tree::tree::{CONFIG, Tree};
-use tree::watch::WatchTotals;
+use tree::tree::CONFIG;
 
 use super::ReaderAction;
 use super::context::Context;
@@ -34,9 +31,6 @@ use super::responder::Responder;
 
 /// ZooKeeper's default trace mask.
 pub const TRACE_MASK_DEFAULT: i64 = 306;
-
-/// The output of a member without a leader for commands that need one.
-const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// Length of a command. A mask follows `stmk`.
 const COMMAND_LEN: usize = 4;
@@ -60,12 +54,13 @@ pub(super) fn run(
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
     client.conn.stats.received += 1;
-    let Some(text) = refusal.or(member_list).or_else(|| reporter.local_command_output(command, mask)) else {
+    let text = refusal.or(member_list).or_else(|| reporter.local_command_output(command, mask));
+    if text.is_none() && queries.submit(Requester::Client(client.conn.id), command, client.context, client.now).is_ok()
+    {
         client.conn.stop_reading();
-        queries.begin(Requester::Client(client.conn.id), command, client.context, client.now);
         return ReaderAction::Wait;
-    };
-    client.reply_with_text(&text);
+    }
+    client.reply_with_text(text.unwrap_or_else(|| INCOMPLETE.to_owned()));
     ReaderAction::Finish
 }
 
@@ -108,28 +103,14 @@ impl<'a> Reporter<'a> {
         })
     }
 
-    /// Returns the output of a command from its completed status query.
-    pub(super) fn status_query_output(&self, query: &StatusQuery, now: Now) -> String {
-        match query.command {
-            // The leader was lost meanwhile.
-            command if self.context.mode == Mode::Idle && command.needs_a_leader() => NOT_SERVING.to_owned(),
-            FourLetterCommand::Srvr => report::srvr(&self.summary(query)) + self.draining_line(),
-            FourLetterCommand::Stat => report::stat(&self.summary(query), &connections(query)) + self.draining_line(),
-            FourLetterCommand::Cons => report::cons(&connections(query)),
-            FourLetterCommand::Crst => "Connection stats reset.\n".to_owned(),
-            FourLetterCommand::Srst => "Server stats reset.\n".to_owned(),
-            FourLetterCommand::Mntr => self.mntr(query, now),
-            FourLetterCommand::Dump => self.dump(query, now),
-            FourLetterCommand::Wchs => wchs(query),
-            FourLetterCommand::Wchc => wchc(query),
-            FourLetterCommand::Wchp => wchp(query),
-            command => unreachable!("{command:?} needs no status query"),
+    pub(super) fn text_options(&self, now: Now) -> TextOptions {
+        let local = &self.context.settings.config.local;
+        TextOptions {
+            now,
+            is_draining: self.context.shared.shedding.is_draining(),
+            has_prometheus: local.operators.metrics.is_some(),
+            sessionless_timeout_ms: i64::from(local.sessionless_timeout_ms),
         }
-    }
-
-    /// Returns the line with which `srvr` and `stat` end during a drain. ZooKeeper has no such line.
-    fn draining_line(&self) -> &'static str {
-        if self.context.shared.shedding.is_draining() { "Refusing clients: draining\n" } else { "" }
     }
 
     fn summary(&self, query: &StatusQuery) -> ServerSummary {
@@ -148,33 +129,6 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    fn dump(&self, query: &StatusQuery, now: Now) -> String {
-        let wall_at = |due: Millis| java_date(now.wall.to_i64() + due.to_i64() - now.monotonic.to_i64());
-        let to_buckets = |expiries: &Expiries| -> Vec<Bucket> {
-            let ids = |ids: &[SessionId]| ids.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
-            expiries.iter().map(|(due, sessions)| Bucket { due: wall_at(*due), lines: ids(sessions) }).collect()
-        };
-        let tree = self.context.tree.borrow();
-        let sessions = Sessions {
-            local: query.replica.local_expiries.as_ref().map(to_buckets),
-            global: match &query.replica.expiries {
-                Some(expiries) => GlobalSessions::Tracked(to_buckets(expiries)),
-                None => GlobalSessions::Known(tree.sessions().collect()),
-            },
-        };
-        let ephemerals = ephemerals(&tree);
-        let mut by_due: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        let idle_ms = i64::from(self.context.settings.config.local.sessionless_timeout_ms);
-        for (peer, session, timeout_ms) in query.frontends.iter().flat_map(|frontend| &frontend.timeouts) {
-            let due = now.monotonic.to_i64() + i64::from(*timeout_ms).max(idle_ms);
-            let line = format!("ip: {} sessionId: 0x{:x}", report::java_socket(*peer), session.to_i64());
-            by_due.entry((due / idle_ms + 1) * idle_ms).or_default().push(line);
-        }
-        let connections: Vec<Bucket> =
-            by_due.into_iter().map(|(due, lines)| Bucket { due: wall_at(Millis::new(due)), lines }).collect();
-        report::dump(sessions, &ephemerals, &connections)
-    }
-
     fn hash(&self) -> String {
         let mut out = String::new();
         for (zxid, digest) in self.digests.recent() {
@@ -183,17 +137,13 @@ impl<'a> Reporter<'a> {
         out
     }
 
-    fn mntr(&self, query: &StatusQuery, now: Now) -> String {
-        let gauges = self.gauges(query, now);
-        mntr::text(&gauges, &query.metrics, self.context.settings.config.local.operators.metrics.is_some())
-    }
-
-    /// Builds the status report, including the details that the query's command needs.
+    /// Builds the status report, without the parts that grow with the data.
     pub(super) fn report(&self, query: &mut StatusQuery, now: Now) -> StatusReport {
         let tree = self.context.tree.borrow();
         let membership = tree.get(CONFIG).and_then(|node| node.data().map(|data| data.as_slice().to_vec()));
         let is_about = |command| query.command == command;
         StatusReport {
+            is_complete: query.missing == 0,
             mode: self.context.mode,
             summary: self.summary(query),
             uptime_ms: now.monotonic.to_i64() - self.context.mode_since.to_i64(),
@@ -202,7 +152,8 @@ impl<'a> Reporter<'a> {
             membership: membership.unwrap_or_default(),
             root_acl: tree.get(tree::path::ROOT).map_or_else(AclList::open, |root| root.acl().clone()),
             gauges: if is_about(FourLetterCommand::Mntr) { self.gauges(query, now) } else { String::new() },
-            ephemerals: if is_about(FourLetterCommand::Dump) { ephemerals(&tree) } else { Vec::new() },
+            ephemerals: Vec::new(),
+            known_sessions: Vec::new(),
             digests: if is_about(FourLetterCommand::Hash) {
                 self.digests.recent().iter().copied().collect()
             } else {
@@ -214,7 +165,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Returns the gauge lines of `mntr`.
+    /// Returns the gauge lines of `mntr`, except for the open descriptors and the quotas.
     fn gauges(&self, query: &StatusQuery, now: Now) -> String {
         let mut out = String::new();
         line(&mut out, "", "version", VERSION_TEXT);
@@ -223,7 +174,7 @@ impl<'a> Reporter<'a> {
         mntr::states(&mut out, self.context.mode, replica.ensemble.as_ref());
         let (requests, responses) = (&metrics.requests, metrics.responses);
         let [plain_from_here, plain_from_afar] = self.context.shared.plain_connections();
-        let gauges: [(&str, i64); 32] = [
+        let gauges: [(&str, i64); 31] = [
             ("min_latency", requests.min_ms as i64),
             ("max_latency", requests.max_ms as i64),
             ("packets_received", metrics.packets_received as i64),
@@ -237,7 +188,6 @@ impl<'a> Reporter<'a> {
             ("approximate_data_size", tree.approximate_data_size() as i64),
             ("global_sessions", tree.sessions().len() as i64),
             ("local_sessions", replica.local_sessions as i64),
-            ("open_file_descriptor_count", host::open_descriptors()),
             ("max_file_descriptor_count", host::descriptors_max()),
             ("last_client_response_size", responses.last),
             ("max_client_response_size", responses.max),
@@ -268,50 +218,12 @@ impl<'a> Reporter<'a> {
         }
         self.context.shared.scrubbing.write_gauges(&mut out);
         mntr::certificates(&mut out);
-        mntr::quotas(&mut out, &tree);
         out
     }
 }
 
 fn sum(query: &StatusQuery, of: impl Fn(&FrontendStatus) -> usize) -> usize {
     query.frontends.iter().map(of).sum()
-}
-
-fn connections(query: &StatusQuery) -> Vec<ConnStatus> {
-    query.frontends.iter().flat_map(|frontend| frontend.conns.iter().cloned()).collect()
-}
-
-fn ephemerals(tree: &Tree) -> Vec<(SessionId, Vec<String>)> {
-    tree.ephemeral_owners().map(|(session, paths)| (session, paths.collect())).collect()
-}
-
-fn wchs(query: &StatusQuery) -> String {
-    let WatchTotals { connections, paths, watches } = watch_totals(&query.frontends);
-    format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
-}
-
-fn wchc(query: &StatusQuery) -> String {
-    let mut out = String::new();
-    for (session, paths) in query.frontends.iter().flat_map(|frontend| &frontend.by_session) {
-        let _ = writeln!(out, "0x{:x}", session.to_i64());
-        for path in paths {
-            let _ = writeln!(out, "\t{path}");
-        }
-    }
-    out.push('\n');
-    out
-}
-
-fn wchp(query: &StatusQuery) -> String {
-    let mut out = String::new();
-    for (path, sessions) in by_path(&query.frontends) {
-        let _ = writeln!(out, "{path}");
-        for session in sessions {
-            let _ = writeln!(out, "\t0x{:x}", session.to_i64());
-        }
-    }
-    out.push('\n');
-    out
 }
 
 fn envi() -> String {

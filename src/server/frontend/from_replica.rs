@@ -148,6 +148,7 @@ impl Frontend {
                 let query = self.intake.status_queries.on_part(id, *status)?;
                 self.end_status_query(query, now);
             }
+            ToFrontend::ReadPage(request) => drop(request.reply.send(self.read_page(request.scan))),
             ToFrontend::Controlled(call, reply) => {
                 control::log_result(&call, &reply, &mut self.output.audit, &self.context.settings);
                 let (ReplyTo { origin, request_id }, record) = (call.reply_to, proto::jute::encode(&*reply).into());

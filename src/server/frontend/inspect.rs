@@ -4,30 +4,41 @@ pub mod browse;
 pub(crate) mod slow;
 pub mod status_query;
 
+use std::rc::Rc;
+
+use futures_channel::oneshot;
 use ids::SessionId;
 use metrics::Counter;
 use process::shared::shedding::{ShedOrder, ShedOutcome};
-use proto::record::ControlReply;
+use proto::record::ControlEnvelope;
 use runtime::clock::Now;
 use runtime::work::{self, Slice};
 use status::command::FourLetterCommand;
 use status::report::{ConnSessionStatus, ConnStatus};
 use status::roles::{FrontendStatus, RoleStatus, StatusQueryId};
-use tree::watch::WatcherId;
+use status::scan::{Page, Row, Scan};
+use status::status_report::StatusReport;
+use status::text;
 
-use super::connection::{Conn, Phase, shed};
+use super::connection::{Conn, Phase, op_letters, shed};
 use super::four_letter::Reporter;
 use super::{Frontend, control};
-use crate::mailbox::messages::ToReplica;
-use status_query::{Requester, StatusQuery};
+use crate::mailbox::messages::{ConnId, PageRequest, ToReplica};
+use status_query::{Lane, Requester, StatusQuery};
+
+/// A formatted report.
+pub(crate) enum StatusAnswer {
+    Text(ConnId, String),
+    Control(Box<ControlEnvelope>),
+    /// The requester has received the report itself.
+    Sent,
+}
 
 impl Frontend {
     /// Describes the connections, the queued requests and the last reply in one line, for the thread dump.
     pub fn describe(&self, now: Now) -> String {
-        let last = self.conns.iter().map(|conn| &conn.stats).filter(|stats| stats.last_response.to_i64() > 0);
-        let last = last.max_by_key(|stats| stats.last_response).map_or("nothing answered yet".to_owned(), |stats| {
-            let ago_ms = now.monotonic.to_i64() - stats.last_response.to_i64();
-            format!("last answered {} {ago_ms} ms ago", stats.last_op)
+        let last = self.stats.last.map_or("nothing answered yet".to_owned(), |(op, at)| {
+            format!("last answered {} {} ms ago", op_letters(op), now.monotonic.to_i64() - at.to_i64())
         });
         let (mode, (conns, sessions)) = (self.context.mode.name(), self.connections_and_sessions());
         let (queued, paused) = (self.context.backlog.get().requests, self.intake.backpressure.count());
@@ -62,7 +73,12 @@ impl Frontend {
     }
 
     pub(crate) fn query_status(&mut self, requester: Requester, command: FourLetterCommand, now: Now) {
-        self.intake.status_queries.begin(requester, command, &self.context, now);
+        // A thread that is refused sees its channel close.
+        if let Err(Requester::Control(envelope)) =
+            self.intake.status_queries.submit(requester, command, &self.context, now)
+        {
+            self.send_answer(StatusAnswer::Control(Box::new(envelope.answer(control::overloaded()))), now);
+        }
     }
 
     /// Completes timed-out queries with the parts that have arrived. Returns false if no query remains.
@@ -76,6 +92,7 @@ impl Frontend {
     /// Sends this frontend's part of a query to the replica.
     pub(super) fn send_status(&mut self, id: StatusQueryId, command: FourLetterCommand) {
         let mut status = FrontendStatus {
+            index: self.context.index,
             metrics: command.needs_metrics().then(|| self.metrics.clone()),
             connections: self.conns.len(),
             in_process: self.context.backlog.get().requests,
@@ -87,27 +104,8 @@ impl Frontend {
             watches: self.watches.totals(),
             ..FrontendStatus::default()
         };
-        // A watcher has no session while the watches of its closed connection are being removed.
-        let mut session_of = |watcher: &WatcherId| self.conns.in_slot(watcher.0).map(|conn| conn.session);
         match command {
-            FourLetterCommand::Wchc => self.watches.by_watcher(|watcher, paths| {
-                let paths = paths.iter().map(|&path| path.to_owned()).collect();
-                status.by_session.extend(session_of(&watcher).map(|session| (session, paths)));
-            }),
-            // The totals of several frontends cannot simply be added, because they may watch the same paths.
-            FourLetterCommand::Wchs if self.context.count == 1 => {}
-            FourLetterCommand::Wchp | FourLetterCommand::Wchs => self.watches.by_path(|path, watchers| {
-                let sessions: Vec<_> = watchers.iter().filter_map(&mut session_of).collect();
-                status.by_path.extend((!sessions.is_empty()).then(|| (path.to_owned(), sessions)));
-            }),
             FourLetterCommand::Page => status.seen = self.stats.sampler.take(),
-            FourLetterCommand::Cons | FourLetterCommand::Stat => {
-                status.conns.extend(self.conns.iter().map(conn_status))
-            }
-            FourLetterCommand::Dump => {
-                status.timeouts.extend(self.conns.iter().map(|it| (it.peer(), it.session, it.timeout_ms)))
-            }
-            FourLetterCommand::Crst => self.conns.iter_mut().for_each(|conn| conn.stats.reset()),
             FourLetterCommand::Srst => self.metrics.reset(),
             _ => {}
         }
@@ -115,28 +113,101 @@ impl Frontend {
     }
 
     pub(super) fn end_status_query(&mut self, (requester, mut query): (Requester, StatusQuery), now: Now) {
-        let reporter = Reporter::new(&self.context, &self.digests);
+        let report = Reporter::new(&self.context, &self.digests).report(&mut query, now);
+        let answer = self.formatter(requester, query.command, now)(report);
+        self.send_answer(answer, now);
+    }
+
+    pub(crate) fn status_lanes(&self) -> impl Iterator<Item = Rc<Lane>> {
+        self.intake.status_queries.lanes.iter().cloned()
+    }
+
+    /// Begins the status query for a request that has left its lane.
+    pub(crate) fn request_report(&mut self, command: FourLetterCommand, now: Now) -> oneshot::Receiver<StatusReport> {
+        let (reply, report) = oneshot::channel();
+        self.intake.status_queries.begin(Requester::Thread(reply), command, &self.context, now);
+        report
+    }
+
+    /// Asks the owner of a table for a page.
+    pub(crate) fn request_page(&mut self, frontend: u16, scan: Scan) -> oneshot::Receiver<Page> {
+        let (reply, page) = oneshot::channel();
+        if frontend != self.context.index || matches!(scan, Scan::Expiries(..)) {
+            self.context.to_replica.post(ToReplica::ReadPage(Box::new(PageRequest { frontend, scan, reply })));
+        } else {
+            drop(reply.send(self.read_page(scan)));
+        }
+        page
+    }
+
+    pub(super) fn read_page(&mut self, scan: Scan) -> Page {
+        let (conns, tree) = (&mut self.conns, self.context.tree.borrow());
+        let mut of_conns = |first, position: fn(u32) -> Scan, visit: fn(&mut Conn) -> Option<Row>| {
+            let slots = first..conns.slot_count() as u32;
+            Page::fill(slots.map(|slot| (position(slot), conns.in_slot(slot).and_then(visit))))
+        };
+        match scan {
+            Scan::Connections(first) => of_conns(first, Scan::Connections, |it| Some(Row::Connection(conn_status(it)))),
+            Scan::Timeouts(first) => {
+                of_conns(first, Scan::Timeouts, |it| Some(Row::Timeout(it.peer(), it.session, it.timeout_ms)))
+            }
+            Scan::ResetStats(first) => of_conns(first, Scan::ResetStats, |conn| {
+                conn.stats.reset();
+                None
+            }),
+            Scan::Watches(first) => Page::fill(self.watches.slots_from(first).map(|(slot, watch)| {
+                // A watcher has no session while the watches of its closed connection are being removed.
+                let row = watch.and_then(|(id, path)| Some(Row::Watch(id, conns.in_slot(id.0)?.session, path.into())));
+                (Scan::Watches(slot), row)
+            })),
+            Scan::Ephemerals(first) => Page::of_ephemerals(&tree, first),
+            Scan::Sessions(first) => Page::of_sessions(&tree, first),
+            Scan::Quotas(first) => Page::of_quotas(&tree, &first),
+            Scan::Expiries(..) => unreachable!("the replica reads its own tables"),
+        }
+    }
+
+    /// Returns whether the requester is known to have stopped waiting.
+    pub(crate) fn is_gone(&mut self, requester: &Requester) -> bool {
+        match requester {
+            Requester::Client(id) => self.conns.get(*id).is_none(),
+            Requester::Thread(reply) => reply.is_canceled(),
+            Requester::Control(_) => false,
+        }
+    }
+
+    /// Returns the function that turns a report into the requester's answer. Any thread may call it.
+    pub(crate) fn formatter(
+        &self,
+        requester: Requester,
+        command: FourLetterCommand,
+        now: Now,
+    ) -> Box<dyn FnOnce(StatusReport) -> StatusAnswer + Send> {
+        let options = Reporter::new(&self.context, &self.digests).text_options(now);
         match requester {
             Requester::Client(id) => {
-                let text = reporter.status_query_output(&query, now);
-                self.respond(id, now, |client| client.reply_with_text(&text));
+                Box::new(move |report| StatusAnswer::Text(id, text::format(command, &report, options)))
             }
-            // The caller may have given up.
-            Requester::Thread(reply) => drop(reply.send(reporter.report(&mut query, now))),
+            Requester::Thread(reply) => Box::new(|report| {
+                // The caller may have given up.
+                drop(reply.send(report));
+                StatusAnswer::Sent
+            }),
             Requester::Control(envelope) => {
-                query.command = FourLetterCommand::Srvr;
-                let reply = match query.missing {
-                    0 => control::status(
-                        &self.context,
-                        &envelope,
-                        &query,
-                        reporter.status_query_output(&query, now),
-                        now,
-                    ),
-                    _ => ControlReply::Refused { reason: "the member is overloaded; try again".to_owned() },
-                };
-                self.context.to_replica.post(ToReplica::Described(Box::new(envelope.answer(reply))));
+                let scope = control::StatusScope::new(&self.context, &envelope);
+                Box::new(move |report| {
+                    let reply = control::status(&envelope, scope, &report, options);
+                    StatusAnswer::Control(Box::new(envelope.answer(reply)))
+                })
             }
+        }
+    }
+
+    pub(crate) fn send_answer(&mut self, answer: StatusAnswer, now: Now) {
+        match answer {
+            StatusAnswer::Text(id, text) => _ = self.respond(id, now, |client| client.reply_with_text(text)),
+            StatusAnswer::Control(reply) => self.context.to_replica.post(ToReplica::Described(reply)),
+            StatusAnswer::Sent => {}
         }
     }
 }

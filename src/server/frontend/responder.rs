@@ -206,10 +206,10 @@ impl Responder<'_> {
     }
 
     /// Sends the output of a four-letter command, and ends the connection.
-    pub fn reply_with_text(&mut self, text: &str) {
+    pub fn reply_with_text(&mut self, text: String) {
         assert!(self.conn.pipeline.is_empty(), "a command is its connection's only request");
         self.metrics.packets_sent += 1;
-        self.conn.link.outbox().raw(text.as_bytes());
+        self.conn.link.outbox().raw_shared(text.into());
         self.output.on_reply(self.conn.id);
         self.conn.finish();
     }

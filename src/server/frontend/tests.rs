@@ -1,7 +1,9 @@
 //! Tests of a frontend in isolation, with fake client connections and a scripted replica.
 
+mod limit;
 mod order;
 mod resume;
+mod scans;
 
 use std::cell::{Cell, RefMut};
 use std::io;

@@ -14,12 +14,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
 use proto::opcode::OpCode;
 use proto::record::{ControlCaller, ControlEnvelope, ControlReply, ControlRequest};
 use runtime::work;
 use status::command::FourLetterCommand;
 use status::roles::{Mode, RoleStatus, StatusQueryId};
+use status::scan::{Page, Scan};
 use storage::Wait;
 use tree::acl::Identity;
 use tree::code::Code;
@@ -221,10 +223,23 @@ pub enum ToReplica {
     QueryStatus(StatusQueryId, FourLetterCommand),
     /// A frontend's part of a status query, to be forwarded to the frontend that started it.
     Status(StatusQueryId, Box<RoleStatus>),
+    /// Read a page of the replica's sessions, or forward the request to its frontend.
+    ReadPage(Box<PageRequest>),
     /// A control request. Answered with `Controlled`.
     Control(Box<ControlCall>),
     /// The reply to `Describe`.
     Described(Box<ControlEnvelope>),
+}
+
+/// Asks the owner of a table for one page of it.
+#[derive(Debug)]
+pub struct PageRequest {
+    /// The index of the frontend that has the table, unless the replica has it.
+    pub frontend: u16,
+    /// The table and the position.
+    pub scan: Scan,
+    /// Receives the page. It is dropped if the table no longer exists.
+    pub reply: oneshot::Sender<Page>,
 }
 
 /// From the replica to a frontend.
@@ -269,6 +284,8 @@ pub enum ToFrontend {
     QueryStatus(StatusQueryId, FourLetterCommand),
     /// One role's part of a status query that this frontend started.
     Status(StatusQueryId, Box<RoleStatus>),
+    /// Read a page for the report of another frontend.
+    ReadPage(Box<PageRequest>),
     /// The result of a control request.
     Controlled(Box<ControlCall>, Box<ControlReply>),
     /// Log a control request of another member's client, which this server executes.

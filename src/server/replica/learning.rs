@@ -5,6 +5,8 @@
 //! Invariant: a forwarded write is answered only after its transaction is applied on this member, so the client can
 //! read its own write. If the leader is lost, the next leader's history decides the outcome (`looking.rs`).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
@@ -35,7 +37,7 @@ impl Learning<'_> {
                 self.clients.frontends.reject_former_owner(reply_to);
             }
             ToReplica::Write(write) => {
-                self.send(write.session, write.cxid, write.op, write.body.clone(), Some(&write.identities));
+                self.send(write.session, write.cxid, write.op, write.body.clone(), Some(Arc::clone(&write.identities)));
                 self.await_result(write.session, ForwardedOp::Write(write));
             }
             ToReplica::Close { reply_to, session, cxid } => {
@@ -43,7 +45,7 @@ impl Learning<'_> {
                 self.await_result(session, ForwardedOp::Close { reply_to, cxid });
             }
             ToReplica::Sync { reply_to, session, cxid, body, identities } => {
-                self.send(session, cxid, OpCode::Sync, body, Some(&identities));
+                self.send(session, cxid, OpCode::Sync, body, Some(identities));
                 self.clients.syncs.forwarded.push_back(SyncWaiter::Client(reply_to));
             }
             ToReplica::Release { origin, session } => self.clients.sessions.release(session, origin),
@@ -64,12 +66,12 @@ impl Learning<'_> {
 
     /// Sends a sync of the path "/" that belongs to no session. Leaders of both kinds answer it.
     pub fn sync(&mut self, waiter: SyncWaiter) {
-        self.send(SessionId::NONE, Xid::new(0), OpCode::Sync, Bytes::from_static(b"\0\0\0\x01/"), Some(&[]));
+        self.send(SessionId::NONE, Xid::new(0), OpCode::Sync, Bytes::from_static(b"\0\0\0\x01/"), Some(Arc::default()));
         self.clients.syncs.forwarded.push_back(waiter);
     }
 
-    fn send(&mut self, session: SessionId, cxid: Xid, op: OpCode, body: Bytes, identities: Option<&[Identity]>) {
-        let (opcode, identities) = (op.to_wire(), identities.map(<[_]>::to_vec));
+    fn send(&mut self, session: SessionId, cxid: Xid, op: OpCode, body: Bytes, identities: Option<Arc<[Identity]>>) {
+        let opcode = op.to_wire();
         self.member.send_to_leader(&PeerPacket::Request(ForwardedRequest { session, cxid, opcode, body, identities }));
     }
 

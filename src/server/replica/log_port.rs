@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use data_dir::server_log::ServerLog;
 use ids::Zxid;
 use process::shared::{LogRoom, Shared};
@@ -17,6 +17,9 @@ use tree::txn::{Txn, TxnOp};
 use crate::mailbox::Outlet;
 use crate::mailbox::messages::{Entries, ToLog};
 use crate::monitor;
+
+/// The size of the blocks that a leader's entries share. The history frees them in order, so none stays half used.
+const BLOCK_BYTES: usize = 32 * 1024;
 
 /// A log on the replica's executor. The trait hides its disk, so that the replica needs no type parameter.
 pub trait DirectLog {
@@ -45,6 +48,8 @@ pub struct LogPort {
     record_len_max: usize,
     /// A reused buffer for encoding entries.
     scratch: RefCell<Vec<u8>>,
+    /// The unused rest of the current block.
+    block: RefCell<BytesMut>,
     /// The entries of this turn that have not been posted yet.
     gathered: RefCell<Entries>,
 }
@@ -58,7 +63,8 @@ impl LogPort {
         shared: Arc<Shared>,
         record_len_max: usize,
     ) -> LogPort {
-        LogPort { log, to_log, shared, record_len_max, scratch: RefCell::default(), gathered: RefCell::default() }
+        let (scratch, block, gathered) = Default::default();
+        LogPort { log, to_log, shared, record_len_max, scratch, block, gathered }
     }
 
     /// Appends a transaction and returns its encoded length. The caller must have checked [`room`](LogPort::room).
@@ -80,7 +86,15 @@ impl LogPort {
         let scratch = &mut *self.scratch.borrow_mut();
         scratch.clear();
         encode_within(self.record_len_max, txn, scratch);
-        Bytes::copy_from_slice(scratch)
+        if scratch.len() > BLOCK_BYTES / 8 {
+            return Bytes::copy_from_slice(scratch);
+        }
+        let block = &mut *self.block.borrow_mut();
+        if block.capacity() < scratch.len() {
+            *block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        block.extend_from_slice(scratch);
+        block.split().freeze()
     }
 
     /// Posts a message to the log role, after all earlier entries. It is sent by the next

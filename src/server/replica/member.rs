@@ -90,6 +90,8 @@ pub struct Member {
     /// The actions that are not executed yet. The first `new_actions` were added since the last one was taken.
     actions: VecDeque<Action>,
     new_actions: usize,
+    /// Empty between inputs. It is a field only to reuse its memory.
+    outbox: Outbox,
     /// The state that the peer's executed actions have reported.
     standing: ServingState,
     /// The protocol's clock, which counts only time in which this member was running.
@@ -138,6 +140,7 @@ impl Member {
             peer,
             actions: VecDeque::new(),
             new_actions: 0,
+            outbox: Outbox::new(),
             standing: ServingState::Idle,
             clock: now,
             clock_read_at: Now { monotonic: now, ..Now::read() },
@@ -191,10 +194,12 @@ impl Member {
 
     /// Passes an input to the peer, and queues the resulting actions.
     pub(super) fn input<R>(&mut self, input: impl FnOnce(&mut Peer, Millis, &mut Outbox) -> R) -> R {
-        let mut out = Outbox::new();
-        let result = input(&mut self.peer, self.clock, &mut out);
-        for action in out {
-            self.actions.insert(self.new_actions, action);
+        let result = input(&mut self.peer, self.clock, &mut self.outbox);
+        for action in self.outbox.drain(..) {
+            match self.new_actions == self.actions.len() {
+                true => self.actions.push_back(action),
+                false => self.actions.insert(self.new_actions, action),
+            }
             self.new_actions += 1;
         }
         result

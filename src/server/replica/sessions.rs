@@ -6,9 +6,10 @@
 pub mod local;
 pub mod pending;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
+use ahash::HashMap;
 use ids::{Millis, SessionId, Zxid};
 use tree::session::{SessionState, SessionTracker};
 use zab::message::LinkId;

@@ -31,6 +31,11 @@ use crate::mailbox::messages::ToLog;
 const PAUSE_AFTER_BYTES: usize = 256 * 1024;
 const PAUSE: Duration = Duration::from_millis(10);
 
+/// If the log has grown by this much more than the snapshot, the writer does not pause, and its slices are [`CATCH_UP_FACTOR`]
+/// times as large. Otherwise a restart would spend far longer on the log than on the snapshot.
+const LOG_LEAD_MAX_BYTES: u64 = 64 << 20;
+const CATCH_UP_FACTOR: usize = 8;
+
 /// The minimal sleep between slices, which lets other tasks run and the ring be polled.
 const YIELD_TIME: Duration = Duration::from_micros(1);
 
@@ -233,13 +238,15 @@ async fn write_body<D: Disk>(
 ) -> Result<bool, WriteError> {
     let mut writer = SnapshotWriter::create(disk.clone(), dir, head.zxid.to_u64()).await?;
     let mut encoder = Encoder::new(head.sessions);
-    let mut unrested = 0;
+    let (mut unrested, mut written) = (0, 0);
     loop {
         if work.is_abandoned() {
             writer.abandon().await;
             return Ok(false);
         }
-        let progress = tree.borrow_mut().snapshot_step(work::slice_len(SLICE_NODES), |item| encode(item, &mut encoder));
+        let is_behind = work.0.counted.get().1 > written + LOG_LEAD_MAX_BYTES;
+        let nodes = work::slice_len(SLICE_NODES) * if is_behind { CATCH_UP_FACTOR } else { 1 };
+        let progress = tree.borrow_mut().snapshot_step(nodes, |item| encode(item, &mut encoder));
         if progress.is_corrupt {
             writer.abandon().await;
             return Err(WriteError::CorruptTree);
@@ -249,8 +256,9 @@ async fn write_body<D: Disk>(
         }
         writer.write(encoder.bytes()).await?;
         unrested += encoder.bytes().len();
+        written += encoder.bytes().len() as u64;
         encoder.clear();
-        if unrested >= PAUSE_AFTER_BYTES {
+        if unrested >= PAUSE_AFTER_BYTES && !is_behind {
             unrested = 0;
             disk.rest(PAUSE).await;
         } else {

@@ -185,12 +185,8 @@ fn reports_cover_the_data_table() {
     watches.add(WatcherId(1), "/a", Watch::PersistentRecursive);
     watches.add(WatcherId(2), "/a", Watch::Persistent);
     watches.add(WatcherId(2), "/c", Watch::Child);
-    let mut by_path = Vec::new();
-    watches.by_path(|path, who| by_path.push((String::from(path), who.to_vec())));
-    assert_eq!(by_path, [("/a".into(), Vec::from([WatcherId(1), WatcherId(2)]))]);
-    let mut by_watcher = Vec::new();
-    watches.by_watcher(|who, paths| by_watcher.push((who, paths.join(" "))));
-    assert_eq!(by_watcher, [(WatcherId(1), "/a".into()), (WatcherId(2), "/a".into())]);
+    let listed = Vec::from_iter(watches.slots_from(0).filter_map(|(_, watch)| watch));
+    assert_eq!(listed, [1, 1, 2].map(|id| (WatcherId(id), "/a")));
     assert_eq!((watches.totals(), watches.len()), (WatchTotals { connections: 2, paths: 1, watches: 2 }, 4));
 }
 

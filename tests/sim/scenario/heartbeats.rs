@@ -130,6 +130,21 @@ fn a_leader_that_stays_stalled_is_replaced_after_sync_limit() {
 }
 
 #[test]
+fn a_leader_whose_disk_stalls_is_replaced_as_soon_as_it_resigns() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings { layout: Some("replica+link+serve=0/log=1"), ..Settings::default() };
+        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let [leader, one, other] = ensemble.roles();
+        ensemble.run_for(SECOND);
+        let _stall = ensemble.stall(leader, "log");
+        assert!(ensemble.session(one).set("/", b"", -1).is_ok());
+        ensemble.wait_for("resignation", |servers| !servers[leader].leads);
+        let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        assert!(took < 2 * SECOND, "it took {took} us");
+    });
+}
+
+#[test]
 fn a_frozen_leader_is_replaced_within_a_second() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());

@@ -104,3 +104,71 @@ fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles
         assert_eq!(ensemble.metric(leader, "zk_global_sessions"), 1);
     });
 }
+
+/// These commands collected and formatted all their data in one turn.
+#[test]
+fn monitoring_lists_many_ephemerals_and_watches_in_slices() {
+    const CLIENTS: usize = 25;
+    const EACH: usize = 300;
+    const TOTAL: usize = CLIENTS * EACH;
+    for layout in ["single", "replica=0/link=1/log=2/serve=3-5"] {
+        for_seeds(1, |seed| {
+            let (ensemble, leader) = start(seed, Some(layout));
+            let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
+            let start = Writer::new().long(0).int(0).int(length(EACH));
+            let request =
+                (0..EACH).fold(start, |all, number| all.string(&format!("/w{number}"))).int(0).int(0).int(0).done();
+            for session in &mut sessions {
+                create_ephemerals(session, EACH);
+                session.call(opcode::SET_WATCHES2, &request).expect("the paths are valid");
+            }
+            ensemble.run_for(SECOND);
+            let count = |node, command, parts: [&str; 2]| {
+                let output = ensemble.ask(node, command);
+                parts.map(|part| output.matches(part).count())
+            };
+            assert_eq!(count(leader, "wchc", ["0x", "\t/w"]), [CLIENTS, TOTAL]);
+            assert_eq!(count(leader, "wchp", ["/w", "\t0x"]), [EACH, TOTAL]);
+            assert_eq!(count(leader, "dump", ["\t0x", "\t/"]), [CLIENTS, TOTAL]);
+            assert_eq!(count((leader + 1) % 3, "dump", ["ms\n", "\t/"]), [CLIENTS, TOTAL]);
+            let totals = format!("{CLIENTS} connections watching {EACH} paths\nTotal watches:{TOTAL}\n");
+            assert_eq!(ensemble.ask(leader, "wchs"), totals);
+            assert_short_turns(&ensemble, leader, TURN_UNITS_MAX as i64);
+        });
+    }
+}
+
+/// After the timeout of its status query, `cons` returned an empty list that looked valid.
+#[test]
+fn a_list_that_lacks_a_stalled_threads_data_is_marked_as_incomplete() {
+    for_seeds(2, |seed| {
+        let settings = Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() };
+        let server = SimEnsemble::start(seed, 1, settings);
+        let _session = server.session(0);
+        let stall = server.stall(0, "replica");
+        assert!(server.ask(0, "cons").contains("This output is incomplete"));
+        server.lift(stall);
+        let output = server.ask(0, "cons");
+        assert!(output.contains("sid=0x") && output.ends_with(")\n\n"), "{output}");
+    });
+}
+
+/// At `globalOutstandingLimit`, a connection that had just been answered took the free places again.
+#[test]
+fn clients_that_pipeline_beyond_the_limit_advance_together() {
+    const CLIENTS: usize = 8;
+    const WRITES: usize = 200;
+    for_seeds(4, |seed| {
+        let settings = Settings { layout: Some("single"), ..Settings::with(&["globalOutstandingLimit=20"]) };
+        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let leader = ensemble.wait_for_agreement();
+        let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
+        let set = Writer::new().string("/").buffer(None).int(-1).done();
+        (0..CLIENTS * WRITES).for_each(|at| _ = sessions[at % CLIENTS].send(opcode::SET_DATA, &set));
+        let zxids = |session: &mut Session| Vec::from_iter((0..WRITES).map(|_| session.receive_reply().unwrap().zxid));
+        let zxids: Vec<_> = sessions.iter_mut().map(zxids).collect();
+        let first_end = zxids.iter().map(|own| own[WRITES - 1]).min().unwrap();
+        let done: Vec<_> = zxids.iter().map(|own| own.partition_point(|zxid| *zxid <= first_end)).collect();
+        assert!(done.iter().all(|count| *count >= WRITES / 3), "when the first client was done: {done:?}");
+    });
+}

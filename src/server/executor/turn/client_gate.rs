@@ -2,8 +2,11 @@
 //!
 //! An executor runs its runnable tasks before it polls its sockets and timers. With hundreds of busy clients, that would
 //! delay heartbeats and commits by the sum of their turns. Client tasks therefore run through a [`ClientGate`]. It
-//! closes when their turns have taken [`ROUND_MAX`], and opens again after the executor has polled for events and has run
+//! closes when their turns have used up a *round*, and opens again after the executor has polled for events and has run
 //! the tasks that the poll woke. This works with every driver, and needs no clock reading of its own.
+//!
+//! A round is short if the executor has little other work, so that a sync and a commit do not wait behind readers. It grows
+//! with that work, so that clients keep their share beside long tasks, and many writes still share one sync.
 //!
 //! Invariants: waiting tasks continue in the order in which they arrived. Only client tasks use up a round, so other
 //! work cannot starve them.
@@ -22,9 +25,13 @@ use std::time::Duration;
 use futures_lite::future;
 use runtime::notify::Notify;
 
-/// The time after which client tasks wait for the next poll. It is a small part of the heartbeat interval, and long
-/// enough for hundreds of ordinary turns to share one sync and one send to the other members.
+/// The longest round. It is a small part of the heartbeat interval, and long enough for hundreds of ordinary turns.
 pub const ROUND_MAX: Duration = Duration::from_millis(4);
+/// The shortest round, which takes about as long as a fast sync.
+const ROUND_MIN: Duration = Duration::from_micros(150);
+/// A round lasts this many times as long as the other turns of the previous round. With 4, a saturated server
+/// handles about a tenth fewer writes.
+const CLIENT_SHARE: u32 = 16;
 
 /// The most waiting tasks that are woken together. Those that do not fit in the round have been woken in vain.
 const WOKEN_TOGETHER_MAX: usize = 128;
@@ -34,6 +41,11 @@ const WOKEN_TOGETHER_MAX: usize = 128;
 pub struct ClientGate {
     /// The duration of the clients' turns in this round.
     used: Cell<Duration>,
+    /// The number of those turns.
+    turns: Cell<usize>,
+    /// The duration of all other turns in this round, and in the previous one.
+    others: Cell<Duration>,
+    others_before: Cell<Duration>,
     /// Whether a client task is being polled.
     is_client_running: Cell<bool>,
     /// The tasks that wait for a later round, by position.
@@ -58,15 +70,17 @@ impl ClientGate {
         .await
     }
 
-    /// Records a turn, if a client task made it. Returns whether that closed the gate.
+    /// Records a turn. Returns whether that closed the gate.
     pub fn on_turn(&self, took: Duration) -> bool {
         if !self.is_client_running.get() {
+            self.others.update(|others| others + took);
             return false;
         }
         let was_open = self.is_open();
-        self.used.set(self.used.get() + took);
+        self.used.update(|used| used + took);
+        self.turns.update(|turns| turns + 1);
         // Ask early. An executor that polls often enough by itself then starts a new round before any task must wait.
-        if self.used.get() >= ROUND_MAX / 2 {
+        if self.used.get() >= self.length() / 2 {
             self.round_wanted.notify();
         }
         was_open && !self.is_open()
@@ -77,17 +91,22 @@ impl ClientGate {
         loop {
             self.round_wanted.wait().await;
             runtime::yield_now().await;
-            self.used.set(Duration::ZERO);
+            self.others_before.set(self.others.take());
+            let fitting = self.turns.take() as f64 * self.length().div_duration_f64(self.used.take());
             self.round_wanted.take();
-            while self.is_open() && self.wake_longest_waiting() {
+            while self.is_open() && self.wake_longest_waiting((fitting.ceil() as usize).clamp(1, WOKEN_TOGETHER_MAX)) {
                 // Continue after those tasks, without a poll for events.
                 future::yield_now().await;
             }
         }
     }
 
+    fn length(&self) -> Duration {
+        (self.others_before.get() * CLIENT_SHARE).clamp(ROUND_MIN, ROUND_MAX)
+    }
+
     fn is_open(&self) -> bool {
-        self.used.get() < ROUND_MAX
+        self.used.get() < self.length()
     }
 
     /// Returns whether a task may run now, and queues it otherwise. `position` is its place, if it has been waiting.
@@ -107,8 +126,8 @@ impl ClientGate {
     }
 
     /// Wakes the first tasks in the queue. Returns false if it was empty.
-    fn wake_longest_waiting(&self) -> bool {
-        let first = std::iter::from_fn(|| self.waiting.borrow_mut().pop_first()).take(WOKEN_TOGETHER_MAX);
+    fn wake_longest_waiting(&self, count: usize) -> bool {
+        let first = std::iter::from_fn(|| self.waiting.borrow_mut().pop_first()).take(count);
         first.map(|(_, waker)| waker.wake()).count() > 0
     }
 }
@@ -139,7 +158,7 @@ mod tests {
             runtime::spawn(Rc::clone(&gate).run(async move || {
                 for _ in 0..2 {
                     history.borrow_mut().push(Some(client));
-                    inner.on_turn(ROUND_MAX / TURNS_PER_ROUND);
+                    inner.on_turn(ROUND_MIN / TURNS_PER_ROUND);
                     future::yield_now().await;
                 }
             }))
@@ -160,5 +179,20 @@ mod tests {
             let turns: Vec<usize> = history.into_iter().flatten().collect();
             assert_eq!(turns, [Vec::from_iter(0..CLIENTS), Vec::from_iter(0..CLIENTS)].concat(), "{driver}");
         }
+    }
+
+    #[test]
+    fn a_round_grows_with_the_other_work_and_shrinks_again() {
+        Executor::new(None).unwrap().run(async {
+            let gate = Rc::new(ClientGate::default());
+            let _rounds = runtime::spawn(Rc::clone(&gate).start_rounds());
+            for (other, length) in
+                [(ROUND_MIN, ROUND_MIN * CLIENT_SHARE), (ROUND_MAX, ROUND_MAX), (Duration::ZERO, ROUND_MIN)]
+            {
+                gate.on_turn(other);
+                assert!(Rc::clone(&gate).run(async || gate.on_turn(ROUND_MAX)).await, "the gate closes");
+                assert_eq!(Rc::clone(&gate).run(async || gate.length()).await, length);
+            }
+        });
     }
 }

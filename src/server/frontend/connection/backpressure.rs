@@ -4,6 +4,9 @@
 //! wakes the connection that has waited longest. That connection leaves the queue and checks again, and the end of its
 //! turn wakes the next.
 //!
+//! At `globalOutstandingLimit`, as many connections are woken as their expected requests fit. Each may then send all that it
+//! has, so that a burst waits only once.
+//!
 //! Invariant: the queues are fair. A connection that arrives while others wait goes to the back, and one that is woken
 //! but cannot proceed keeps its position. Only sleeping connections are queued, each in at most one position. A session
 //! does not expire because its connection is paused.
@@ -25,6 +28,9 @@ use crate::mailbox::messages::ConnId;
 
 /// Unsent reply bytes above which a client's requests are no longer read.
 pub(crate) const OUTBOX_HIGH_BYTES: usize = 1 << 20;
+
+/// Admitted connections may exceed `globalOutstandingLimit` by the limit divided by this, to finish their bursts.
+const EXCESS_DIVISOR: usize = 4;
 
 /// Why reading from a connection is paused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,6 +57,24 @@ pub struct Backpressure {
     last: WaitPosition,
     /// This frontend's share of `globalOutstandingLimit`.
     outstanding_max: usize,
+    /// The expected requests of the connections that have been admitted, but have not run yet.
+    reserved: usize,
+    /// The spared requests that have passed the queue since it last advanced.
+    overtaken: usize,
+}
+
+/// A connection's standing at `globalOutstandingLimit`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Admission {
+    /// It may send a request if it has none outstanding.
+    #[default]
+    Spared,
+    /// It waits in the queue.
+    Queued,
+    /// It has reached the front of the queue, and has been woken.
+    Reserved,
+    /// It may send its requests, until one of them is answered.
+    Admitted,
 }
 
 /// A connection's part of the state.
@@ -62,6 +86,9 @@ pub(crate) struct Pause {
     place: Option<(PauseCause, WaitPosition)>,
     /// The connection has been woken to write, but its task has not run yet.
     is_called: bool,
+    admission: Admission,
+    /// Its outstanding requests at the end of its last admission, or the waiting ones if those are more.
+    burst: usize,
     /// Unsent reply bytes at the last periodic check.
     unread_bytes: usize,
 }
@@ -77,6 +104,9 @@ impl Pause {
 pub struct ReadPass {
     /// The queue position that the connection had when it was woken.
     place: Option<WaitPosition>,
+    admission: Admission,
+    /// The connection sends one request out of turn, which does not cost it its position.
+    keeps_place: bool,
     /// At least one frame was handled.
     pub is_served: bool,
     /// The connection reached the front of the write queue, so its remaining requests may follow.
@@ -89,14 +119,14 @@ pub struct ReadPass {
 impl ReadPass {
     /// Records that a frame was handled. If the connection has to wait again, it starts at the back of the queue.
     pub fn on_frame_handled(&mut self) {
-        (self.place, self.is_served) = (None, true);
+        (self.place, self.is_served) = (self.place.filter(|_| self.keeps_place), true);
     }
 }
 
 impl Backpressure {
     pub(crate) fn new(context: &Context) -> Backpressure {
         let outstanding_max = context.settings.global_outstanding_limit.div_ceil(context.count);
-        Backpressure { queues: Default::default(), last: 0, outstanding_max }
+        Backpressure { queues: Default::default(), last: 0, outstanding_max, reserved: 0, overtaken: 0 }
     }
 
     /// Returns the number of paused connections.
@@ -108,7 +138,28 @@ impl Backpressure {
     pub(crate) fn leave(&mut self, conn: &mut Conn) -> ReadPass {
         let place = conn.pause.place.take().inspect(|(cause, place)| _ = self.queues[*cause as usize].remove(place));
         let is_called = std::mem::take(&mut conn.pause.is_called);
-        ReadPass { place: place.map(|(_, place)| place), is_called, ..ReadPass::default() }
+        let admission = match std::mem::take(&mut conn.pause.admission) {
+            Admission::Reserved => {
+                self.reserved -= conn.pause.burst;
+                Admission::Admitted
+            }
+            Admission::Admitted if conn.pipeline.backlog().requests < conn.pause.burst => Admission::Spared,
+            admission => admission,
+        };
+        ReadPass { place: place.map(|(_, place)| place), admission, is_called, ..ReadPass::default() }
+    }
+
+    /// Stores what the connection's next pass needs to know.
+    pub(crate) fn end_pass(&mut self, pass: ReadPass, conn: &mut Conn, inbox: &ReceiveBuffer, context: &Context) {
+        let (pause, outstanding) = (&mut conn.pause, conn.pipeline.backlog().requests);
+        if pass.admission == Admission::Admitted && outstanding > 0 {
+            (pause.admission, pause.burst) = (Admission::Admitted, outstanding);
+        }
+        self.overtaken += usize::from(pass.admission == Admission::Spared && pass.is_served && outstanding > 0);
+        if let Some((PauseCause::Limit, _)) = pause.place {
+            let waiting = inbox.upcoming(context.settings.frame_len_max_bytes).count();
+            (pause.admission, pause.burst) = (Admission::Queued, pause.burst.max(waiting));
+        }
     }
 
     /// Returns why the next frame in `inbox` must wait, if it must.
@@ -130,7 +181,7 @@ impl Backpressure {
             Some(PauseCause::OwnBacklog)
         } else if context.is_suspended && conn.phase == Phase::Serving {
             Some(PauseCause::Election)
-        } else if self.is_over_limit(context, conn.pipeline.backlog().requests > 0) {
+        } else if self.waits_for_limit(conn, inbox, pass, context) {
             Some(PauseCause::Limit)
         } else if budget.is_too_much(conn.memory.without_received()) {
             Some(PauseCause::Memory)
@@ -170,10 +221,18 @@ impl Backpressure {
         if self.count() == 0 {
             return;
         }
-        let all =
-            [(PauseCause::Limit, self.is_over_limit(context, true)), (PauseCause::Election, context.is_suspended)];
-        for (cause, _) in all.into_iter().filter(|(_, persists)| !persists) {
-            let woken = std::mem::take(&mut self.queues[cause as usize]).into_values();
+        while (self.has_room(context) || self.is_overdue())
+            && !is_throttled(context)
+            && let Some((_, id)) = self.queues[PauseCause::Limit as usize].pop_first()
+        {
+            let conn = conns.get(id).expect("a removed connection has left its queue");
+            conn.pause.admission = Admission::Reserved;
+            self.reserved += conn.pause.burst;
+            self.overtaken = 0;
+            conn.reader.notify();
+        }
+        if !context.is_suspended {
+            let woken = std::mem::take(&mut self.queues[PauseCause::Election as usize]).into_values();
             woken.for_each(|id| conns.get(id).expect("a removed connection has left its queue").reader.notify());
         }
         let first = [(PauseCause::Log, are_writes_paused(context)), (PauseCause::Memory, budget.is_short())];
@@ -187,9 +246,15 @@ impl Backpressure {
 
     /// Touches the sessions of paused connections, whose pings are not being read. A connection paused by its own
     /// backlog is touched only while it reads its replies, because a client that reads nothing may be dead.
+    ///
+    /// A connection that waits at the limit may also send one request, or its client could time out in a long queue.
     pub(crate) fn touch_paused(&self, conns: &mut ConnTable, context: &Context, now: Now) {
         for id in self.queues.iter().flat_map(BTreeMap::values) {
             let Some(conn) = conns.get(*id).filter(|conn| conn.session != SessionId::NONE) else { continue };
+            if conn.pause.admission == Admission::Queued && conn.pipeline.is_empty() {
+                conn.pause.admission = Admission::Spared;
+                conn.reader.notify();
+            }
             let unread = conn.link.pending_bytes();
             let is_reading = unread < std::mem::replace(&mut conn.pause.unread_bytes, unread) || unread == 0;
             if is_reading || !matches!(conn.pause.place, Some((PauseCause::OwnBacklog, _))) {
@@ -201,13 +266,37 @@ impl Backpressure {
     pub(crate) fn check(&self, conns: &ConnTable) {
         let queued = |conn: &Conn| conn.pause.place.and_then(|(cause, place)| self.queues[cause as usize].get(&place));
         assert_eq!(conns.iter().filter(|conn| queued(conn) == Some(&conn.id)).count(), self.count());
+        let reserved = conns.iter().filter(|conn| conn.pause.admission == Admission::Reserved);
+        assert_eq!(reserved.map(|conn| conn.pause.burst).sum::<usize>(), self.reserved);
     }
 
-    /// Whether too many requests are outstanding. `globalOutstandingLimit` spares a connection that has none.
-    fn is_over_limit(&self, context: &Context, has_outstanding: bool) -> bool {
-        let (requests, throttle) = (context.backlog.get().requests, &context.settings.config.local.request_throttle);
-        (has_outstanding && requests > self.outstanding_max)
-            || throttle.max_requests.is_some_and(|max| requests >= max as usize)
+    fn has_room(&self, context: &Context) -> bool {
+        context.backlog.get().requests + self.reserved <= self.outstanding_max
+    }
+
+    /// Whether the queue must advance without room, because spared requests alone can fill the limit. Every waiting
+    /// connection then gets a turn for each limit's worth of them.
+    fn is_overdue(&self) -> bool {
+        self.overtaken.saturating_mul(self.queues[PauseCause::Limit as usize].len()) > self.outstanding_max
+    }
+
+    /// Returns whether the next frame must wait because too many requests are outstanding.
+    #[inline]
+    fn waits_for_limit(&self, conn: &Conn, inbox: &ReceiveBuffer, pass: &mut ReadPass, context: &Context) -> bool {
+        if pass.admission != Admission::Admitted
+            && self.has_room(context)
+            && !self.has_to_queue(PauseCause::Limit, *pass)
+        {
+            pass.admission = Admission::Admitted;
+        }
+        pass.keeps_place = pass.admission == Admission::Spared;
+        let excess = context.backlog.get().requests.saturating_sub(self.outstanding_max);
+        let waits = match pass.admission {
+            Admission::Admitted if excess <= self.outstanding_max / EXCESS_DIVISOR => false,
+            Admission::Queued => true,
+            _ => conn.pipeline.backlog().requests > 0,
+        };
+        (waits && !inbox.bytes().is_empty()) || is_throttled(context)
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
@@ -231,4 +320,10 @@ impl Backpressure {
 #[inline]
 fn are_writes_paused(Context { shared, to_replica, backlog, settings, .. }: &Context) -> bool {
     shared.log_is_behind() || to_replica.is_full() || backlog.get().held_bytes > settings.log_behind_bytes
+}
+
+/// Whether `request_throttle_max_requests` is reached, which spares no connection.
+#[inline]
+fn is_throttled(Context { backlog, settings, .. }: &Context) -> bool {
+    settings.config.local.request_throttle.max_requests.is_some_and(|max| backlog.get().requests >= max as usize)
 }

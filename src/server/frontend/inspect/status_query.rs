@@ -3,17 +3,23 @@
 //!
 //! The query goes to the replica, which forwards it to every frontend. Each frontend's part comes back through the replica. The
 //! result is built when all parts have arrived, or from the available parts after [`STATUS_QUERY_TIMEOUT`]. With one
-//! executor, all of this happens in one turn. `four_letter` formats the output.
+//! executor, all of this happens in one turn.
+//!
+//! The parts have a bounded size. A command that needs more waits in a [`Lane`] for `executor/frontend_tasks/reports.rs`.
 //!
 //! Invariant: the requesting connection waits in `Closing`. Nothing more is read from it, and the output is its last
 //! reply.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
 use metrics::Metrics;
 use proto::record::ControlEnvelope;
 use runtime::clock::Now;
+use runtime::notify::Notify;
 use status::command::FourLetterCommand;
 use status::roles::{FrontendStatus, ReplicaStatus, RoleStatus, StatusQueryId};
 use status::status_report::StatusReport;
@@ -24,11 +30,42 @@ use crate::mailbox::messages::{ConnId, ToReplica};
 /// How long a query waits for an unresponsive frontend, which should never need even 1% of this.
 pub const STATUS_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The most requests that wait in one lane. Further ones are refused.
+pub(crate) const WAITING_MAX: usize = 1024;
+
+/// Requests whose reports are built one at a time, which bounds their memory.
+#[derive(Default)]
+pub(crate) struct Lane {
+    waiting: RefCell<VecDeque<(Requester, FourLetterCommand)>>,
+    added: Notify,
+}
+
+impl Lane {
+    /// Waits for the oldest request.
+    pub async fn next(&self) -> (Requester, FourLetterCommand) {
+        loop {
+            if let Some(request) = self.waiting.borrow_mut().pop_front() {
+                return request;
+            }
+            self.added.wait().await;
+        }
+    }
+
+    /// Removes the waiting requests for `command`.
+    pub fn take_all(&self, command: FourLetterCommand) -> Vec<Requester> {
+        let (taken, others): (VecDeque<_>, _) = self.waiting.take().into_iter().partition(|(_, its)| *its == command);
+        self.waiting.replace(others);
+        taken.into_iter().map(|(requester, _)| requester).collect()
+    }
+}
+
 /// The status queries in progress on this frontend.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct StatusQueries {
     last: u32,
     open: Vec<(Requester, StatusQuery)>,
+    /// Separate lanes keep metrics and lists of connections from waiting for a list of a million watches.
+    pub lanes: [Rc<Lane>; 3],
 }
 
 /// A status query and the parts collected so far.
@@ -50,7 +87,7 @@ pub(crate) struct StatusQuery {
 pub(crate) enum Requester {
     /// A connection, which gets the command's text output.
     Client(ConnId),
-    /// Another thread, which formats the result itself.
+    /// Another thread or task, which formats the result itself.
     Thread(oneshot::Sender<StatusReport>),
     /// A control request, which may come from another member.
     Control(Box<ControlEnvelope>),
@@ -59,6 +96,34 @@ pub(crate) enum Requester {
 impl StatusQueries {
     pub fn is_empty(&self) -> bool {
         self.open.is_empty()
+    }
+
+    /// Begins a query, or queues the request in its lane. Returns the requester if that is full.
+    pub fn submit(
+        &mut self,
+        requester: Requester,
+        command: FourLetterCommand,
+        context: &Context,
+        now: Now,
+    ) -> Result<(), Requester> {
+        let [metrics, connections, others] = &self.lanes;
+        let lane = match command {
+            FourLetterCommand::Mntr => metrics,
+            // One frontend knows its totals.
+            FourLetterCommand::Wchs if context.count == 1 => metrics,
+            FourLetterCommand::Cons | FourLetterCommand::Stat | FourLetterCommand::Crst => connections,
+            _ if command.scans_clients() => others,
+            _ => {
+                self.begin(requester, command, context, now);
+                return Ok(());
+            }
+        };
+        if lane.waiting.borrow().len() == WAITING_MAX {
+            return Err(requester);
+        }
+        lane.waiting.borrow_mut().push_back((requester, command));
+        lane.added.notify();
+        Ok(())
     }
 
     pub fn begin(&mut self, requester: Requester, command: FourLetterCommand, context: &Context, now: Now) {

@@ -1,5 +1,6 @@
 //! Records each reply in the metrics and in its connection's statistics.
 
+use ids::Millis;
 use metrics::{Counter, Latency, Metrics, Summary};
 use proto::opcode::OpCode;
 use status::roles::Mode;
@@ -20,6 +21,8 @@ pub struct ReplyStats {
     /// Samples requests to find the busiest clients and paths.
     pub sampler: RequestSampler,
     pub slow: SlowLog,
+    /// The operation and the time of the last reply, for the thread dump.
+    pub last: Option<(Option<OpCode>, Millis)>,
 }
 
 impl ReplyStats {
@@ -56,6 +59,7 @@ impl Responder<'_> {
         if is_stale && request.op != Some(OpCode::CloseSession) {
             self.metrics.count(Counter::StaleReplies, 1);
         }
+        self.stats.last = Some((request.op, self.now.monotonic));
         let stats = &mut self.conn.stats;
         stats.sent += 1;
         (stats.last_op, stats.last_zxid) = (op_letters(request.op), zxid);

@@ -1,7 +1,8 @@
 //! The requests that this member has forwarded to a leader, until their transactions are announced.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
+use ahash::HashMap;
 use ids::{Millis, SessionId, Xid};
 
 use crate::mailbox::messages::{ReplyTo, Write};

@@ -7,7 +7,8 @@
 //! decides when each step happens.
 
 use bytes::Bytes;
-use codec::snapshot::{Decoder, Item, SnapshotError, check_signature};
+use codec::snapshot::{Decoder, check_signature};
+use data_dir::recovery::load::Batch;
 use data_dir::snapshot;
 use ids::{Millis, Zxid};
 use output::cause::with_cause;
@@ -43,7 +44,8 @@ impl IncomingSnapshot {
         member.connections.on_link(link).iter_mut().for_each(|connection| connection.is_raw = true);
         db.replace_on_disk(ToLog::BeginState { zxid });
         let (tree, heard_at) = (db.tree().borrow(), member.clock());
-        let loader = Some(TreeLoader::with_source(SnapshotSource::Leader, tree.seed(), tree.options(), 0));
+        let loader =
+            Some(TreeLoader::with_source(SnapshotSource::Leader, tree.seed(), tree.options(), tree.node_count()));
         IncomingSnapshot { link, zxid, decoder: Decoder::new(), loader, passed: 0, tree: None, heard_at }
     }
 
@@ -98,18 +100,15 @@ impl IncomingSnapshot {
     /// Decodes the pushed `bytes` into the tree, and returns the part that belongs to the body.
     fn take_body(&mut self, bytes: &Bytes) -> Result<Bytes, String> {
         let loader = self.loader.as_mut().expect("the loader exists until the snapshot is complete");
-
-        let fail = |error: SnapshotError| with_cause(&error);
-        while let Some(item) = self.decoder.next_item().map_err(fail)? {
-            match item {
-                Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
-                Item::Acl { key, list } => loader.acl(key, &list),
-                Item::Node { path, data, acl_key, stat } => {
-                    loader.node(&path, data, acl_key, stat).map_err(|error| error.to_string())?;
-                }
-                Item::End => {}
+        let mut batch = Batch::default();
+        while let Some(item) = self.decoder.next_item().map_err(|error| with_cause(&error))? {
+            batch.push(item, loader.hasher());
+            if batch.is_full() {
+                batch.load(loader).map_err(|error| error.to_string())?;
+                batch.clear();
             }
         }
+        batch.load(loader).map_err(|error| error.to_string())?;
         let body_len = if self.decoder.is_done() {
             usize::try_from(self.decoder.decoded_bytes() - self.passed).expect("at most what was pushed")
         } else {

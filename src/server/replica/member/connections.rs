@@ -9,9 +9,9 @@
 //!
 //! A connection returns packets for one slice of work per turn. The rest is *deferred*.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use codec::quorum::{self, Direction, PeerPacket};
 use ids::{Millis, Sid};
 use output::cause::with_cause;
@@ -28,6 +28,8 @@ use crate::mailbox::Outlet;
 
 /// Payloads of at least this size are sent without copying.
 const SHARED_LEN_MIN: usize = 8 * 1024;
+/// The most memory that a connection keeps for encoding its next packets.
+const OUT_KEPT_MAX_BYTES: usize = 256 * 1024;
 /// The maximum number of unidentified connections per port. Real members identify themselves at once, so the oldest
 /// connection is closed first.
 pub const UNIDENTIFIED_MAX: usize = 64;
@@ -80,8 +82,8 @@ pub struct QuorumConnections {
     link: Outlet<ToLink>,
     dial_timeout_ms: u32,
     limits: Limits,
-    by_socket: HashMap<SocketId, QuorumConnection>,
-    by_link: HashMap<LinkId, SocketId>,
+    by_socket: BTreeMap<SocketId, QuorumConnection>,
+    by_link: BTreeMap<LinkId, SocketId>,
     /// Throttles the logging of failed connection attempts, for both member ports.
     pub unreached: LogThrottle,
     /// Connections with bytes to send in this turn.
@@ -92,7 +94,7 @@ pub struct QuorumConnections {
 impl QuorumConnections {
     /// Creates an empty set of connections.
     pub fn new(limits: Limits, link: Outlet<ToLink>, dial_timeout_ms: u32) -> QuorumConnections {
-        let (by_socket, by_link, unreached) = (HashMap::new(), HashMap::new(), LogThrottle::of_members());
+        let (by_socket, by_link, unreached) = (BTreeMap::new(), BTreeMap::new(), LogThrottle::of_members());
         QuorumConnections { link, dial_timeout_ms, limits, by_socket, by_link, unreached, dirty: Vec::new(), dials: 0 }
     }
 
@@ -130,8 +132,8 @@ impl QuorumConnections {
             out: Vec::new(),
             ready: Vec::new(),
         };
-        self.by_link.insert(link, id);
-        self.by_socket.entry(id).insert_entry(socket).into_mut()
+        assert!(self.by_link.insert(link, id).is_none(), "ids are never reused");
+        self.by_socket.entry(id).or_insert(socket)
     }
 
     /// Closes a connection and returns it. With `finish`, its queued packets are sent first.
@@ -161,11 +163,13 @@ impl QuorumConnections {
 
     /// Adds the connections with deferred packets to `sockets`, and returns the reports of those that have ended.
     pub fn take_deferred(&mut self, sockets: &mut Vec<SocketId>) -> Vec<FromLink> {
-        // The order of a hash map would make the simulator's runs differ.
-        let mut deferred: BTreeMap<_, _> = self.by_socket.iter_mut().filter(|(_, it)| it.is_deferred).collect();
-        deferred.values_mut().for_each(|connection| connection.is_deferred = false);
-        sockets.extend(deferred.keys().copied());
-        deferred.into_values().filter_map(|connection| connection.end.take()).collect()
+        let deferred = self.by_socket.iter_mut().filter(|(_, connection)| connection.is_deferred);
+        let ends = deferred.filter_map(|(socket, connection)| {
+            connection.is_deferred = false;
+            sockets.push(*socket);
+            connection.end.take()
+        });
+        ends.collect()
     }
 
     /// Lets the link read more, after bytes have been handled. Returns whether those end in the middle of a packet.
@@ -213,7 +217,7 @@ impl QuorumConnections {
         if let Some(behind) = quorum::encode_around(packet, SHARED_LEN_MIN, &mut socket.out) {
             socket.close_piece();
             socket.ready.push(behind.payload);
-            socket.out = behind.tail;
+            socket.out.extend(behind.tail);
         }
     }
 
@@ -228,7 +232,7 @@ impl QuorumConnections {
     /// Posts this turn's outgoing bytes to the link role, and ends this turn's slices.
     pub fn flush(&mut self) {
         self.by_socket.values_mut().for_each(|connection| connection.slice = None);
-        for id in std::mem::take(&mut self.dirty) {
+        for id in self.dirty.drain(..) {
             let Some(socket) = self.by_socket.get_mut(&id) else { continue };
             socket.close_piece();
             for bytes in socket.ready.drain(..) {
@@ -250,7 +254,10 @@ impl QuorumConnections {
 impl QuorumConnection {
     fn close_piece(&mut self) {
         if !self.out.is_empty() {
-            self.ready.push(Bytes::from(std::mem::take(&mut self.out)));
+            // Growing a new buffer in each turn would copy more than this does.
+            self.ready.push(Bytes::copy_from_slice(&self.out));
+            self.out.clear();
+            self.out.shrink_to(OUT_KEPT_MAX_BYTES);
         }
     }
 
@@ -275,7 +282,7 @@ impl QuorumConnection {
             if self.current.len() >= self.decoder.needed_len() {
                 let found = self.decoder.decode_shared(&self.current).map_err(|error| error.to_string())?;
                 if let Some((raw, len)) = found {
-                    self.current = self.current.slice(len..);
+                    self.current.advance(len);
                     work::charge(work::units_of_item(len));
                     self.capabilities = quorum::announced_capabilities(&raw).unwrap_or(self.capabilities);
                     return quorum::from_raw(raw, self.direction).map(Some).map_err(|error| with_cause(&error));

@@ -1,0 +1,108 @@
+//! Builds the status reports that grow with the number of connections, sessions, znodes or watches.
+//!
+//! A report starts as a status query. Its task then [scans](status::scan) the tables that the command needs, one page per
+//! turn. Another thread collects the rows, formats them and frees them.
+//!
+//! Invariant: a lane builds one report at a time, and has at most one page in flight. The timeout applies to each page, so
+//! a report is never incomplete because of its size.
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+
+use runtime::blocking::ThreadPool;
+use runtime::clock::Now;
+use status::collector::Collector;
+use status::command::FourLetterCommand;
+use status::scan::{Page, Scan};
+use status::status_report::StatusReport;
+
+use crate::executor::turn::Roles;
+use crate::frontend::Frontend;
+use crate::frontend::inspect::status_query::{Lane, Requester, STATUS_QUERY_TIMEOUT};
+
+/// Spawns the task of each lane.
+pub fn start(roles: &Rc<Roles>) {
+    let lanes = Vec::from_iter(roles.frontend().status_lanes());
+    for lane in lanes {
+        runtime::spawn(serve(Rc::clone(roles), lane)).detach();
+    }
+}
+
+async fn serve(roles: Rc<Roles>, lane: Rc<Lane>) {
+    let pool = ThreadPool::serial("status");
+    loop {
+        let (requester, command) = lane.next().await;
+        if roles.frontend().is_gone(&requester) {
+            continue;
+        }
+        let now = Now::read();
+        let Ok(report) = roles.serve(now, |frontend| frontend.request_report(command, now)).await else { continue };
+        if !report.is_complete {
+            // A core does not respond. Waiting for it once per request would take longer than the next ones need to arrive.
+            for other in lane.take_all(command) {
+                answer(&roles, &pool, other, command, report.clone()).await;
+            }
+        }
+        answer(&roles, &pool, requester, command, report).await;
+    }
+}
+
+async fn answer(
+    roles: &Roles,
+    pool: &ThreadPool,
+    requester: Requester,
+    command: FourLetterCommand,
+    report: StatusReport,
+) {
+    // Sessions and ephemerals have other slots after an election, or in another tree.
+    let generation = |frontend: &Frontend| (frontend.context().mode_since, frontend.tree_replacements());
+    let began_in = generation(&roles.frontend());
+    let mut collector = collect(roles, pool, &requester, Box::new(Collector::new(command, report))).await;
+    if command == FourLetterCommand::Dump && generation(&roles.frontend()) != began_in {
+        collector.set_incomplete();
+    }
+    let format = roles.frontend().formatter(requester, command, Now::read());
+    let (answer, now) = (off_executor(pool, move || format(collector.finish())).await, Now::read());
+    roles.serve(now, |frontend| frontend.send_answer(answer, now));
+}
+
+async fn collect(
+    roles: &Roles,
+    pool: &ThreadPool,
+    requester: &Requester,
+    mut collector: Box<Collector>,
+) -> Box<Collector> {
+    let mut scans = collector.scans(roles.frontend().context().index);
+    scans.reverse();
+    while let Some((frontend, scan)) = scans.pop() {
+        let Some(Page { rows, next }) = read_page(roles, requester, frontend, scan).await else {
+            collector.set_incomplete();
+            break;
+        };
+        scans.extend(next.map(|scan| (frontend, scan)));
+        if !rows.is_empty() {
+            let add = move || {
+                rows.into_iter().for_each(|row| collector.add(frontend, row));
+                collector
+            };
+            collector = off_executor(pool, add).await;
+        }
+        // Neither the page nor the thread has necessarily made this task wait.
+        runtime::yield_now().await;
+    }
+    collector
+}
+
+/// Returns `None` if the requester or the table is gone, or if the table's owner does not respond.
+async fn read_page(roles: &Roles, requester: &Requester, frontend: u16, scan: Scan) -> Option<Page> {
+    let page = roles.serve(Now::read(), |own| (!own.is_gone(requester)).then(|| own.request_page(frontend, scan)))?;
+    runtime::timeout(STATUS_QUERY_TIMEOUT, page).await?.ok()
+}
+
+/// Runs `call` on the pool. It runs here if no thread can be started, because operators need the status most at such times.
+async fn off_executor<T: Send + 'static>(pool: &ThreadPool, call: impl FnOnce() -> T + Send + 'static) -> T {
+    // A pool drops a call that it rejects, so the call is handed over separately.
+    let slot = Arc::new(Mutex::new(Some(call)));
+    let run = move || slot.lock().ok().and_then(|mut slot| slot.take()).expect("the call has not run and panicked")();
+    pool.run(run.clone()).await.unwrap_or_else(|_| run())
+}

@@ -1,0 +1,117 @@
+//! Turns a status report into the output of a four-letter command. Only `srvr` and `srst` take constant time.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use ids::{Millis, SessionId};
+use output::dates::java_date;
+use runtime::clock::Now;
+use tree::watch::WatchTotals;
+
+use crate::command::FourLetterCommand;
+use crate::mntr;
+use crate::report::{self, Bucket, ConnStatus, GlobalSessions, Sessions};
+use crate::roles::{Expiries, Mode, by_path, watch_totals};
+use crate::status_report::StatusReport;
+
+/// The output of a member without a leader for commands that need one.
+pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
+
+/// The last line of an output that lacks some or all of its data.
+pub const INCOMPLETE: &str =
+    "This output is incomplete: the server is overloaded or has changed its mode. Try again.\n";
+
+/// What the output depends on besides the report.
+#[derive(Clone, Copy, Debug)]
+pub struct TextOptions {
+    /// The current time.
+    pub now: Now,
+    /// Whether the server refuses clients because of a drain.
+    pub is_draining: bool,
+    /// Whether the Prometheus metrics provider is configured.
+    pub has_prometheus: bool,
+    /// The timeout of a connection without a session.
+    pub sessionless_timeout_ms: i64,
+}
+
+/// Returns the output of a command.
+///
+/// # Panics
+/// If the command needs no status query.
+pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOptions) -> String {
+    // ZooKeeper has no such line.
+    let draining = if options.is_draining { "Refusing clients: draining\n" } else { "" };
+    let text = match command {
+        // The leader was lost meanwhile.
+        _ if status.mode == Mode::Idle && command.needs_a_leader() => return NOT_SERVING.to_owned(),
+        FourLetterCommand::Srvr => report::srvr(&status.summary) + draining,
+        FourLetterCommand::Stat => report::stat(&status.summary, &connections(status)) + draining,
+        FourLetterCommand::Cons => report::cons(&connections(status)),
+        FourLetterCommand::Crst => "Connection stats reset.\n".to_owned(),
+        FourLetterCommand::Srst => "Server stats reset.\n".to_owned(),
+        FourLetterCommand::Mntr => mntr::text(&status.gauges, &status.metrics, options.has_prometheus),
+        FourLetterCommand::Dump => dump(status, options),
+        FourLetterCommand::Wchs => wchs(status),
+        FourLetterCommand::Wchc => wchc(status),
+        FourLetterCommand::Wchp => wchp(status),
+        _ => unreachable!("{command:?} needs no status query"),
+    };
+    if command.scans_clients() && !status.is_complete { text + INCOMPLETE } else { text }
+}
+
+fn dump(status: &StatusReport, TextOptions { now, sessionless_timeout_ms: idle_ms, .. }: TextOptions) -> String {
+    let wall_at = |due: Millis| java_date(now.wall.to_i64() + due.to_i64() - now.monotonic.to_i64());
+    let to_buckets = |expiries: &Expiries| -> Vec<Bucket> {
+        let ids = |ids: &[SessionId]| ids.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
+        expiries.iter().map(|(due, sessions)| Bucket { due: wall_at(*due), lines: ids(sessions) }).collect()
+    };
+    let sessions = Sessions {
+        local: status.replica.local_expiries.as_ref().map(to_buckets),
+        global: match &status.replica.expiries {
+            Some(expiries) => GlobalSessions::Tracked(to_buckets(expiries)),
+            None => GlobalSessions::Known(status.known_sessions.clone()),
+        },
+    };
+    let mut by_due: BTreeMap<i64, Vec<String>> = BTreeMap::new();
+    for (peer, session, timeout_ms) in status.frontends.iter().flat_map(|frontend| &frontend.timeouts) {
+        let due = now.monotonic.to_i64() + i64::from(*timeout_ms).max(idle_ms);
+        let line = format!("ip: {} sessionId: 0x{:x}", report::java_socket(*peer), session.to_i64());
+        by_due.entry((due / idle_ms + 1) * idle_ms).or_default().push(line);
+    }
+    let connections: Vec<Bucket> =
+        by_due.into_iter().map(|(due, lines)| Bucket { due: wall_at(Millis::new(due)), lines }).collect();
+    report::dump(sessions, &status.ephemerals, &connections)
+}
+
+fn connections(status: &StatusReport) -> Vec<ConnStatus> {
+    status.frontends.iter().flat_map(|frontend| frontend.conns.iter().cloned()).collect()
+}
+
+fn wchs(status: &StatusReport) -> String {
+    let WatchTotals { connections, paths, watches } = watch_totals(&status.frontends);
+    format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
+}
+
+fn wchc(status: &StatusReport) -> String {
+    let mut out = String::new();
+    for (session, paths) in status.frontends.iter().flat_map(|frontend| &frontend.by_session) {
+        let _ = writeln!(out, "0x{:x}", session.to_i64());
+        for path in paths {
+            let _ = writeln!(out, "\t{path}");
+        }
+    }
+    out.push('\n');
+    out
+}
+
+fn wchp(status: &StatusReport) -> String {
+    let mut out = String::new();
+    for (path, sessions) in by_path(&status.frontends) {
+        let _ = writeln!(out, "{path}");
+        for session in sessions {
+            let _ = writeln!(out, "\t0x{:x}", session.to_i64());
+        }
+    }
+    out.push('\n');
+    out
+}
