@@ -26,7 +26,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
 use benches::experiments::{
-    counts, failover, growth, idle, latency, million, pace, proxy, recipes, rejoin, saturate, scrub, soak, stall, tls,
+    busy, counts, failover, growth, idle, latency, layouts, million, pace, proxy, recipes, rejoin, saturate, scrub,
+    soak, stall, tls,
 };
 use benches::report::Report;
 use benches::server::Program;
@@ -47,7 +48,7 @@ struct Arguments {
     /// Seconds per measurement [default: 5; for pace, 0.5]
     #[arg(long)]
     seconds: Option<f64>,
-    /// Seconds of warm-up for each newly started server [default: 12; for pace, 30 for a JVM and a tenth for others]
+    /// Seconds of warm-up for each newly started JVM. Other servers get a tenth [default: 12; for pace, 30]
     #[arg(long)]
     warm_up: Option<f64>,
     /// Number of sessions at saturation.
@@ -115,6 +116,8 @@ enum ProgramName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Experiment {
     Saturate,
+    Busy,
+    Layouts,
     Latency,
     Pace,
     Counts,
@@ -135,10 +138,15 @@ impl Experiment {
     /// Returns whether the experiment is meaningful for an ensemble of this size.
     fn is_for(self, members: usize) -> bool {
         match self {
-            Self::Saturate | Self::Latency | Self::Pace | Self::Million | Self::Scrub => true,
-            Self::Counts | Self::Idle | Self::Stall | Self::Growth | Self::Recipes | Self::Tls | Self::Proxy => {
-                members == 1
-            }
+            Self::Saturate | Self::Busy | Self::Latency | Self::Pace | Self::Million | Self::Scrub => true,
+            Self::Layouts
+            | Self::Counts
+            | Self::Idle
+            | Self::Stall
+            | Self::Growth
+            | Self::Recipes
+            | Self::Tls
+            | Self::Proxy => members == 1,
             Self::Failover | Self::Rejoin | Self::Soak => members > 1,
         }
     }
@@ -148,13 +156,16 @@ impl Experiment {
         match program {
             Program::Etcd => matches!(self, Self::Saturate | Self::Latency),
             Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..) => true,
-            _ => self != Self::Scrub,
+            Program::Baseline(_) => self != Self::Scrub,
+            _ => !matches!(self, Self::Scrub | Self::Layouts),
         }
     }
 
     fn run(self, trial: &mut Trial<'_>) -> io::Result<()> {
         match self {
             Self::Saturate => saturate::run(trial),
+            Self::Busy => busy::run(trial),
+            Self::Layouts => layouts::run(trial),
             Self::Latency => latency::run(trial),
             Self::Pace => unreachable!("pace measures all programs together"),
             Self::Counts => counts::run(trial),

@@ -1,7 +1,7 @@
 //! Result tables: one row per metric, one column per program, and the ratio of Ringkeeper to each other program.
 //!
 //! Only the median, minimum and maximum over the rounds are reported. No mean hides an outlier, and no best round is
-//! picked.
+//! picked. A tail latency is printed with the steal time, and leaves out the rounds that the hypervisor has disturbed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -11,13 +11,31 @@ use load::report::Measurement;
 
 use crate::server::Program;
 
+/// Above this steal time, the tail latencies of a round are mostly the hypervisor's.
+const STEAL_MAX_PERCENT: f64 = 1.0;
+
+/// Returns the rounds with little steal time. If there is none, returns all, and their steal time shows that.
+pub fn undisturbed<T: Copy>(rounds: impl Iterator<Item = T> + Clone, steal_percent: impl Fn(T) -> f64) -> Vec<T> {
+    let kept: Vec<T> = rounds.clone().filter(|round| steal_percent(*round) <= STEAL_MAX_PERCENT).collect();
+    if kept.is_empty() { rounds.collect() } else { kept }
+}
+
+/// Describes the steal times of the rounds that count, out of `rounds`.
+pub fn steal_note(kept: &[f64], rounds: usize) -> String {
+    let count = if kept.len() < rounds { format!(" in {} of {rounds}", kept.len()) } else { String::new() };
+    format!("[steal {:.1} %{count}]", Spread::of(kept).median)
+}
+
+/// One round's value. A tail latency also has the round's steal time.
+type Round = (f64, Option<f64>);
+
 /// The results of one experiment.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The row names, in the order in which they were first added.
     rows: Vec<String>,
     programs: Vec<&'static str>,
-    values: BTreeMap<(String, &'static str), Vec<f64>>,
+    values: BTreeMap<(String, &'static str), Vec<Round>>,
     /// The measurement of every load in every round, with its program's name.
     measurements: Vec<(&'static str, Measurement)>,
     /// For each curve name, the sizes that have a value.
@@ -25,8 +43,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Adds one round's value.
-    pub fn add(&mut self, program: &Program, row: &str, value: f64) {
+    /// Adds one round's value, with the steal time if it is a tail latency.
+    pub fn add(&mut self, program: &Program, row: &str, value: f64, steal_percent: Option<f64>) {
         eprintln!("  {:15} {row}: {}", program.name(), Rounded(value));
         if !self.rows.iter().any(|known| known == row) {
             self.rows.push(row.to_owned());
@@ -34,19 +52,19 @@ impl Report {
         if !self.programs.contains(&program.name()) {
             self.programs.push(program.name());
         }
-        self.values.entry((row.to_owned(), program.name())).or_default().push(value);
+        self.values.entry((row.to_owned(), program.name())).or_default().push((value, steal_percent));
     }
 
     /// Adds one round's value for a curve at `size`.
     pub fn add_point(&mut self, program: &Program, curve: &str, size: usize, value: f64) {
-        self.add(program, &row_of(curve, size), value);
+        self.add(program, &row_of(curve, size), value, None);
         self.curves.entry(curve.to_owned()).or_default().insert(size);
     }
 
     /// Returns each curve's name with an SVG chart of its medians. Both scales are logarithmic.
     pub fn charts(&self) -> Vec<(&str, String)> {
         let line = |curve: &str, sizes: &BTreeSet<usize>, program| {
-            let median = |size: &usize| Some((log(*size), self.cell(&row_of(curve, *size), program)?.median.log10()));
+            let median = |size: &usize| Some((log(*size), self.cell(&row_of(curve, *size), program)?.0.median.log10()));
             sizes.iter().filter_map(median).collect()
         };
         let chart = |(curve, sizes): (&String, &BTreeSet<usize>)| {
@@ -75,8 +93,16 @@ impl Report {
         rounds.into_values().map(middle).collect()
     }
 
-    fn cell(&self, row: &str, program: &'static str) -> Option<Spread> {
-        self.values.get(&(row.to_owned(), program)).map(|values| Spread::of(values))
+    /// Returns the spread of the rounds that count, and its text.
+    fn cell(&self, row: &str, program: &'static str) -> Option<(Spread, String)> {
+        let rounds = self.values.get(&(row.to_owned(), program))?;
+        let (values, steals): (Vec<_>, Vec<_>) =
+            undisturbed(rounds.iter().copied(), |(_, steal)| steal.unwrap_or(0.0)).into_iter().unzip();
+        let (spread, steals) = (Spread::of(&values), steals.into_iter().collect::<Option<Vec<_>>>());
+        Some((
+            spread,
+            steals.map_or(spread.to_string(), |steals| format!("{spread} {}", steal_note(&steals, rounds.len()))),
+        ))
     }
 }
 
@@ -88,11 +114,12 @@ impl Display for Report {
         write!(f, "\n|---|---|{}", "---|---|".repeat(others.len()))?;
         for row in &self.rows {
             let ours = self.cell(row, ours);
-            let text = |cell: &Option<Spread>| cell.as_ref().map_or("-".to_owned(), ToString::to_string);
+            let text = |cell: &Option<(Spread, String)>| cell.clone().map_or("-".to_owned(), |(_, text)| text);
             write!(f, "\n| {row} | {} |", text(&ours))?;
             for other in others {
                 let theirs = self.cell(row, other);
-                let ratio = ours.zip(theirs).map(|(ours, theirs)| ours.median / theirs.median);
+                let ratio =
+                    ours.as_ref().zip(theirs.as_ref()).map(|((ours, _), (theirs, _))| ours.median / theirs.median);
                 let ratio = ratio.filter(|ratio| ratio.is_finite()).map(|ratio| format!("{ratio:.2}"));
                 write!(f, " {} | {} |", text(&theirs), ratio.unwrap_or("-".to_owned()))?;
             }
@@ -181,5 +208,14 @@ mod tests {
         assert_eq!(spread, Spread { median: 2.5, min: 1.0, max: 10.0 });
         assert_eq!(spread.to_string(), "2.50 (1.00..10.0)");
         assert_eq!(Rounded(1_234_567.2).to_string(), "1,234,567");
+    }
+
+    #[test]
+    fn disturbed_rounds_count_only_if_there_is_no_other() {
+        let mut report = Report::default();
+        report.add(&Program::Floor, "p99", 9.0, Some(4.0));
+        assert!(report.to_string().contains("| 9.00 (9.00..9.00) [steal 4.0 %] |"), "{report}");
+        report.add(&Program::Floor, "p99", 1.0, Some(0.5));
+        assert!(report.to_string().contains("| 1.00 (1.00..1.00) [steal 0.5 % in 1 of 2] |"), "{report}");
     }
 }

@@ -71,6 +71,11 @@ impl Program {
             Self::Etcd => "etcd 3.4",
         }
     }
+
+    /// Returns the program's share of the warm-up time. Only a JVM needs all of it.
+    pub fn warm_up(&self, whole: Duration) -> Duration {
+        if matches!(self, Self::ZooKeeper395 | Self::ZooKeeper380) { whole } else { whole / 10 }
+    }
 }
 
 /// A running server and its directory.
@@ -295,7 +300,7 @@ impl Server {
 /// Returns the zoo.cfg, which is the same for all programs.
 fn config(directory: &TempDir, address: SocketAddr, lines: &str) -> String {
     format!(
-        "dataDir={}\nclientPort={}\ntickTime=2000\nmaxClientCnxns=0\nmaxSessionTimeout=600000\n\
+        "dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\ntickTime=2000\nmaxClientCnxns=0\nmaxSessionTimeout=600000\n\
          admin.enableServer=false\n4lw.commands.whitelist=*\n{lines}\n",
         directory.path().join("data").display(),
         address.port(),

@@ -1,8 +1,8 @@
 //! One run of one experiment for one program: starts its servers, runs loads against them, and records the results.
 
 use std::cell::RefCell;
-use std::io;
 use std::time::Duration;
+use std::{io, thread};
 
 use load::generator::Progress;
 use load::outcome::MixResult;
@@ -53,7 +53,7 @@ impl Trial<'_> {
             sessions: self.setup.sessions,
             session_timeout: SESSION_TIMEOUT,
             // The mixes share the warm-up time of a new server.
-            warm_up: self.setup.warm_up / u32::try_from(mixes.len()).expect("a few"),
+            warm_up: self.program.warm_up(self.setup.warm_up) / u32::try_from(mixes.len()).expect("a few"),
             mixes,
             pace: Pace::Outstanding(self.setup.outstanding),
             nodes: NODES.min(self.setup.million),
@@ -66,7 +66,12 @@ impl Trial<'_> {
 
     /// Adds one round's value.
     pub fn add(&mut self, row: &str, value: f64) {
-        self.report.add(self.program, row, value);
+        self.report.add(self.program, row, value, None);
+    }
+
+    /// Adds one round's value of a latency quantile. Those above the median are reported with the steal time.
+    pub fn add_quantile(&mut self, row: &str, quantile: f64, value: f64, steal_percent: f64) {
+        self.report.add(self.program, row, value, (quantile > 0.5).then_some(steal_percent));
     }
 
     /// Adds one round's value at `size`, both as a row and as a point on the named curve.
@@ -77,7 +82,8 @@ impl Trial<'_> {
     /// Adds a load's latencies in ms, and the load's measurement for the HTML page.
     pub fn add_latencies(&mut self, name: &str, outcome: &MixResult, quantiles: &[(&str, f64)]) {
         for (label, quantile) in quantiles {
-            self.add(&format!("{name}: {label} ms"), outcome.quantile(*quantile).as_secs_f64() * 1e3);
+            let latency_ms = outcome.quantile(*quantile).as_secs_f64() * 1e3;
+            self.add_quantile(&format!("{name}: {label} ms"), *quantile, latency_ms, outcome.steal_percent);
         }
         self.report.add_measurement(self.program, Measurement { mix: name.to_owned(), ..outcome.into() });
     }
@@ -101,6 +107,17 @@ impl Trial<'_> {
             assert!(failed == 0 || !outcome.steps.is_empty(), "{failed} requests of {} failed", outcome.mix);
         }
         Ok(outcomes)
+    }
+
+    /// Runs loads of one mix each at the same time, with a generator thread for each.
+    ///
+    /// # Errors
+    /// The same as for `run`.
+    pub fn run_together(&self, loads: &[Load]) -> io::Result<Vec<MixResult>> {
+        thread::scope(|scope| {
+            let threads: Vec<_> = loads.iter().map(|load| scope.spawn(|| self.run(load, &|| {}))).collect();
+            threads.into_iter().map(|thread| Ok(thread.join().expect("no request fails")?.remove(0))).collect()
+        })
     }
 
     /// Like `run`, but also returns the total CPU time of these processes for each mix.

@@ -3,16 +3,16 @@
 //! etcd uses gRPC, so its load comes from a program built on its own client library (`etcd/load.go`), which
 //! `benches/compare` builds. etcd runs with its defaults, as its manual advises for a local network.
 
-use std::env;
 use std::ffi::OsString;
-use std::io;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use std::{env, io};
 
+use load::host::StealTimer;
 use support::server::free_address;
 use tempfile::TempDir;
 
-use crate::trial::Trial;
+use crate::trial::{ALL, Trial};
 
 /// The environment variable that holds the path of the load generator.
 const LOAD: &str = "RINGKEEPER_ETCD_LOAD";
@@ -39,9 +39,10 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
     let (_members, endpoints) = start(trial)?;
     for operation in ["set", "get"] {
         let (sessions, outstanding) = (trial.setup.sessions, trial.setup.outstanding);
+        let steal = StealTimer::start();
         let [rate, _, p99, ..] = load(trial, &endpoints, operation, sessions, outstanding)?;
         trial.add(&format!("{operation}, 100 B: 1/s"), rate);
-        trial.add(&format!("{operation}, 100 B: p99 ms"), p99);
+        trial.add_quantile(&format!("{operation}, 100 B: p99 ms"), 0.99, p99, steal.percent());
     }
     Ok(())
 }
@@ -54,9 +55,10 @@ pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
     let (_members, endpoints) = start(trial)?;
     for (name, clients) in [("one client", 1), ("16 clients", 16)] {
         for operation in ["set", "get"] {
+            let steal = StealTimer::start();
             let [_, latencies @ ..] = load(trial, &endpoints, operation, clients, 1)?;
-            for (quantile, latency) in ["p50", "p99", "p99.9", "max"].iter().zip(latencies) {
-                trial.add(&format!("{operation}, {name}: {quantile} ms"), latency);
+            for ((label, quantile), latency) in ALL.iter().zip(latencies) {
+                trial.add_quantile(&format!("{operation}, {name}: {label} ms"), *quantile, latency, steal.percent());
             }
         }
     }

@@ -71,7 +71,7 @@ fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
     for kill in 0..KILLS {
         let mut leader = members.swap_remove(find(&members, "leader")?);
         // After the first kill, only the restarted member is cold.
-        let warm_up = if kill == 0 { trial.setup.warm_up } else { trial.setup.warm_up / KILLS };
+        let warm_up = trial.program.warm_up(trial.setup.warm_up) / if kill == 0 { 1 } else { KILLS };
         let (pace, load) = (Pace::Outstanding(1), trial.load(&members, "set"));
         let load = Load { sessions: SESSIONS, pace, nodes: NODES, warm_up, time: LIMIT, ..load };
         let outcome = run_through_kill(&load, &mut leader, &members)?;

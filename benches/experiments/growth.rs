@@ -50,7 +50,7 @@ fn grow(trial: &mut Trial<'_>, what: &'static str, size: usize, change: impl FnO
         let (mix, seconds) = (outcome.mix.to_string(), outcome.elapsed().as_secs_f64());
         let p99 = outcome.quantile(0.99).as_secs_f64() * 1e3;
         trial.add_point(&format!("{mix} by {what}, 1/s"), size, count(outcome.answered()) / seconds);
-        trial.add_point(&format!("{mix} by {what}, p99 ms"), size, p99);
+        trial.add_quantile(&format!("{mix} by {what}, p99 ms, {size}"), 0.99, p99, outcome.steal_percent);
     }
     Ok(())
 }

@@ -57,7 +57,12 @@ fn gets_during_sets(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()>
     for (name, operation) in [("get during sets", Operation::Get), ("set during gets", Operation::Set)] {
         for (label, quantile) in [("p50", 0.5), ("p99", 0.99)] {
             let latency = Duration::from_nanos(outcome.of(operation).latencies.value_at_quantile(quantile));
-            trial.add(&format!("{name}: {label} ms"), latency.as_secs_f64() * 1e3);
+            trial.add_quantile(
+                &format!("{name}: {label} ms"),
+                quantile,
+                latency.as_secs_f64() * 1e3,
+                outcome.steal_percent,
+            );
         }
     }
     Ok(())

@@ -30,8 +30,6 @@ const SESSIONS: usize = 32;
 const NODES: u32 = 100;
 /// Each measurement follows an unrecorded load that lasts for the measurement time divided by this.
 const SETTLE_PART: u32 = 5;
-/// Only a JVM needs the whole warm-up time. Other programs get that time divided by this.
-const NATIVE_WARM_UP_PART: u32 = 10;
 /// The pause in which servers finish the snapshots and log segments that the warm-up has caused.
 const REST: Duration = Duration::from_secs(3);
 
@@ -84,8 +82,7 @@ impl<'r> Running<'r> {
 
     /// Saturates the servers for half of the time, and then runs every load, so that a JVM compiles all their paths.
     fn warm_up(&self) -> io::Result<()> {
-        let is_jvm = matches!(self.program, Program::ZooKeeper395 | Program::ZooKeeper380);
-        let half = self.setup.warm_up / if is_jvm { 2 } else { 2 * NATIVE_WARM_UP_PART };
+        let half = self.program.warm_up(self.setup.warm_up) / 2;
         let each = half / u32::try_from(COLUMNS.len()).expect("a few");
         let saturated = (self.setup.sessions, Pace::Outstanding(self.setup.outstanding));
         eprintln!("warming up {}", self.program.name());
@@ -99,7 +96,7 @@ impl<'r> Running<'r> {
         let outcome = self.with_load(shape(column), time, |trial, load| trial.run(&load, &|| {}))?.remove(0);
         let [p50_us, p99_us] = [0.5, 0.99].map(|quantile| outcome.quantile(quantile).as_secs_f64() * 1e6);
         eprintln!("  {:15} {column}: p50 {p50_us:.0} us, p99 {p99_us:.0} us", self.program.name());
-        Ok(Sample { p50_us, p99_us })
+        Ok(Sample { p50_us, p99_us, steal_percent: outcome.steal_percent })
     }
 
     /// Returns the system calls of all members for each set of one client, or `None` if they cannot be counted.

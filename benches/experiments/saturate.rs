@@ -22,9 +22,12 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     }
     let servers = trial.start("")?;
     let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
-    let small = trial.load(&servers, "get;set;get=3,set=1;create");
-    let large = Load { values: "1024".parse().expect("a length"), ..trial.load(&servers, "get=7,set=3") };
-    for (load, bytes) in [(small, "100 B"), (large, "1 KiB")] {
+    let small = trial.load(&servers, "get;set;get=3,set=1");
+    // The servers are discarded, and deleting the new znodes would take longer than creating them.
+    let creates = Load { keep: true, warm_up: small.warm_up, ..trial.load(&servers, "create") };
+    let large =
+        Load { values: "1024".parse().expect("a length"), warm_up: small.warm_up, ..trial.load(&servers, "set") };
+    for (load, bytes) in [(small, "100 B"), (large, "1 KiB"), (creates, "100 B")] {
         for (outcome, cpu) in trial.run_timed(&load, &process_ids)? {
             add(trial, &format!("{}, {bytes}", outcome.mix), &outcome, cpu);
         }
@@ -32,12 +35,18 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
+/// Adds the rate, the p99 and the CPU time of a saturating load.
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: Duration) {
+pub(super) fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: Duration) {
     let (answered, elapsed) = (outcome.answered() as f64, outcome.elapsed().as_secs_f64());
-    trial.add(&format!("{name}: 1/s"), answered / elapsed);
+    trial.add(&format!("{name}: 1/s"), rate(outcome));
     trial.add_latencies(name, outcome, &[("p99", 0.99)]);
     trial.add(&format!("{name}: servers' CPU us each"), cpu.as_secs_f64() * 1e6 / answered);
     trial.add(&format!("{name}: servers' CPUs"), cpu.as_secs_f64() / elapsed);
     trial.add(&format!("{name}: generator's CPU"), outcome.generator_share);
+}
+
+/// Returns the replies per second.
+pub(super) fn rate(outcome: &MixResult) -> f64 {
+    outcome.answered() as f64 / outcome.elapsed().as_secs_f64()
 }

@@ -39,7 +39,8 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         (measure(trial, false)?, on)
     };
     for (label, quantile) in QUANTILES {
-        trial.add(&format!("on / off: {label}"), on.quantile(*quantile).div_duration_f64(off.quantile(*quantile)));
+        let ratio = on.quantile(*quantile).div_duration_f64(off.quantile(*quantile));
+        trial.add_quantile(&format!("on / off: {label}"), *quantile, ratio, on.steal_percent.max(off.steal_percent));
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! The results of `pace`, and their Markdown form for benches/README.md.
 //!
 //! A latency is the median over the rounds. A ratio is the median of the ratios within each round, so it can differ
-//! from the quotient of the two latencies that are printed.
+//! from the quotient of the two latencies that are printed. Rounds with much steal time are left out.
 
 use std::fmt::{self, Display};
 
-use crate::report::{Rounded, Spread, with_separators};
+use crate::report::{Rounded, Spread, steal_note, undisturbed, with_separators};
 use crate::server::Program;
 
 /// The loads, in the order of the tables' columns.
@@ -44,6 +44,8 @@ pub struct Sample {
     pub p50_us: f64,
     /// The 99th percentile.
     pub p99_us: f64,
+    /// The steal time.
+    pub steal_percent: f64,
 }
 
 /// The results of one program.
@@ -65,12 +67,18 @@ impl Row {
 
     /// Returns a column's median over the rounds, in µs.
     pub fn latency_us(&self, column: usize, quantile: Quantile) -> f64 {
-        Spread::of(&self.samples[column].iter().map(quantile).collect::<Vec<_>>()).median
+        Spread::of(&self.kept(column, quantile)).median
+    }
+
+    /// Returns a value of each undisturbed round.
+    fn kept(&self, column: usize, value: Quantile) -> Vec<f64> {
+        undisturbed(self.samples[column].iter(), |sample| sample.steal_percent).into_iter().map(value).collect()
     }
 
     /// Returns each round's ratio to `base`, in ascending order.
     fn ratios(&self, base: &Row, column: usize, quantile: Quantile) -> Vec<f64> {
         let rounds = self.samples[column].iter().zip(&base.samples[column]);
+        let rounds = undisturbed(rounds, |(own, base)| own.steal_percent.max(base.steal_percent)).into_iter();
         let mut ratios: Vec<_> = rounds.map(|(own, base)| quantile(own) / quantile(base)).collect();
         ratios.sort_by(f64::total_cmp);
         ratios
@@ -132,7 +140,8 @@ impl Display for Results {
         writeln!(f)?;
         header(f, if zookeeper.is_some() { "p99, µs (multiple of ZooKeeper's)" } else { "p99, µs" }, None)?;
         for row in &self.rows {
-            line(f, &row.label(), |column| row.cell(zookeeper, column, P99), None)?;
+            let steal = |column| steal_note(&row.kept(column, |it| it.steal_percent), row.samples[column].len());
+            line(f, &row.label(), |column| format!("{} {}", row.cell(zookeeper, column, P99), steal(column)), None)?;
         }
         if let Some((ours, zookeeper)) = self.headline() {
             let [p50, p99] = [P50, P99].map(|quantile| {
@@ -175,7 +184,7 @@ pub(super) mod tests {
     /// Returns three rounds in which the median of the ratios differs from the ratio of the medians.
     pub(in super::super) fn example() -> Results {
         let row = |program, p50s: [f64; 3], tail: f64, system_calls| {
-            let rounds = p50s.map(|p50_us| Sample { p50_us, p99_us: p50_us * tail });
+            let rounds = p50s.map(|p50_us| Sample { p50_us, p99_us: p50_us * tail, steal_percent: 0.0 });
             Row { program, samples: COLUMNS.map(|_| rounds.to_vec()), system_calls }
         };
         let mut rows = vec![
@@ -195,8 +204,8 @@ pub(super) mod tests {
             "| Floor | 200 | 200 | 200 | 200 | 200 | 5.0 |",
             "| Ringkeeper, `uring` | 480 (1.20) | 480 (1.20) | 480 (1.20) | 480 (1.20) | 480 (1.20) | 7.0 |",
             "| ZooKeeper 3.9.5 | 960 (2.40) | 960 (2.40) | 960 (2.40) | 960 (2.40) | 1,920 (4.80) | - |",
-            "| Ringkeeper, `uring` | 960 (0.10) |",
-            "| ZooKeeper 3.9.5 | 9,600 |",
+            "| Ringkeeper, `uring` | 960 (0.10) [steal 0.0 %] |",
+            "| ZooKeeper 3.9.5 | 9,600 [steal 0.0 %] |",
             "p50 is 0.25 to 0.50 of ZooKeeper's, and p99 is 0.10 to 0.10.",
             "| Ringkeeper, `uring` | 1.10 to 3.00 |",
         ] {

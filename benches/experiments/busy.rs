@@ -1,0 +1,66 @@
+//! A busy server: far more requests than `globalOutstandingLimit`, one writer beside saturating readers, and many clients
+//! that set watches and do not pipeline, as most applications do.
+//!
+//! One iteration is one request in a closed loop.
+
+use std::io;
+
+use load::plan::Load;
+use load::workload::Pace;
+
+use super::saturate;
+use crate::server::Server;
+use crate::trial::Trial;
+
+/// Under overload, each session has this many times the outstanding requests of `saturate`.
+const OVERLOAD_FACTOR: usize = 4;
+/// Without pipelining, there are this many times the sessions of `saturate`.
+const SESSIONS_FACTOR: usize = 8;
+
+/// Runs one round for one program.
+///
+/// # Errors
+/// Returns I/O errors and error codes from the server.
+pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
+    let servers = trial.start("")?;
+    overload(trial, &servers)?;
+    writer_beside_readers(trial, &servers)?;
+    without_pipelining(trial, &servers)
+}
+
+fn overload(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
+    let outstanding = trial.setup.outstanding * OVERLOAD_FACTOR;
+    let load = Load { pace: Pace::Outstanding(outstanding), ..trial.load(servers, "set") };
+    let outcome = trial.run(&load, &|| {})?.remove(0);
+    let name = format!("{} sets in flight", load.sessions * outstanding);
+    trial.add(&format!("{name}: 1/s"), saturate::rate(&outcome));
+    trial.add_latencies(&name, &outcome, &[("p50", 0.5), ("p99", 0.99)]);
+    let spread = outcome.quantile(0.99).div_duration_f64(outcome.quantile(0.5));
+    trial.add_quantile(&format!("{name}: p99 / p50"), 0.99, spread, outcome.steal_percent);
+    Ok(())
+}
+
+fn writer_beside_readers(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
+    // With few znodes, both loads start together. The readers end last.
+    let warm_up = trial.program.warm_up(trial.setup.warm_up) / 2;
+    let load = |mix| Load { nodes: 100, warm_up, ..trial.load(servers, mix) };
+    let writer = Load { sessions: 1, pace: Pace::Outstanding(1), time: trial.setup.time * 3 / 4, ..load("set") };
+    let outcomes = trial.run_together(&[writer, load("get")])?;
+    trial.add_latencies("one writer beside readers", &outcomes[0], &[("p50", 0.5), ("p99", 0.99)]);
+    trial.add("those readers: 1/s", saturate::rate(&outcomes[1]));
+    Ok(())
+}
+
+fn without_pipelining(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
+    let sessions = trial.setup.sessions * SESSIONS_FACTOR;
+    let load = Load {
+        sessions,
+        pace: Pace::Outstanding(1),
+        keep: true,
+        ..trial.load(servers, "set;get=4,watch=2,set=1,insert=1")
+    };
+    for (outcome, cpu) in trial.run_timed(&load, &Vec::from_iter(servers.iter().map(Server::process_id)))? {
+        saturate::add(trial, &format!("{sessions} clients, {}", outcome.mix), &outcome, cpu);
+    }
+    Ok(())
+}
