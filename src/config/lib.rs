@@ -13,6 +13,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+mod added;
 mod admin;
 mod aliases;
 mod audit;
@@ -35,6 +36,7 @@ mod storage;
 mod tls;
 mod value;
 
+pub use added::AddedSettings;
 pub use admin::{AdminSettings, AdminTlsSettings};
 pub use audit::Audit;
 pub use auth::{

@@ -34,7 +34,7 @@ pub(super) fn connection_memory_mib(settings: &mut Settings) -> u32 {
 }
 
 /// Returns the host's memory, or the cgroup limit if that is lower.
-fn memory_bytes() -> u64 {
+pub(crate) fn memory_bytes() -> u64 {
     let host = rustix::system::sysinfo();
     let host_bytes = (host.totalram as u64).saturating_mul(u64::from(host.mem_unit));
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();

@@ -38,10 +38,14 @@ pub(super) const KEYS: &[Key] = &[
         .about("The pause before each pass of the scrubber; 0 disables the scrubber."),
     key("ringkeeper.connectionMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto")
         .about("The memory limit for all client connections; `auto` is about an eighth of the available memory."),
+    key("ringkeeper.dataMemoryMb", Own, ValueKind::IntOrAuto { max: 16_777_216, unit: "MiB" }, "auto")
+        .about("The memory limit for one copy of the tree, at which writes that grow it fail; 0 means no limit."),
     key("ringkeeper.resultBufferMb", Own, int(0, 65_536, "MiB"), "32")
         .about("The memory per serving core for recent results, which let a proxy move busy sessions; 0 disables it."),
     key("ringkeeper.slowRequestMs", Own, int(0, 3_600_000, "ms"), "1000")
         .about("Logs a request that takes longer than this, with the time of each stage; 0 disables it."),
+    key("ringkeeper.leaderPriority", Own, int(0, 100, ""), "1")
+        .about("How much this member is preferred as the leader. A leader hands over to a voter with a higher value."),
     key("ringkeeper.rebalanceRate", Own, int(0, 100_000, "connections per second"), "0")
         .about("Rebalances continuously: a member with more than its share of connections closes them at this rate; 0 disables it."),
     unset("ringkeeper.proxyProtocolPort", Own, int(0, 65_535, "0 means not set")).about(
