@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use hashbrown::HashTable;
 
 use crate::acl::{Acl, AclEntry, AclList};
-use crate::hash;
+use crate::{hash, memory};
 
 /// The id of the open list, which allows everything.
 pub(crate) const OPEN: u32 = 0;
@@ -34,16 +34,30 @@ pub(crate) struct AclTable {
     held: bool,
     /// Entries that lost their last reference while `held` was set.
     idle: Vec<u32>,
+    /// The estimated memory of the entries that have references.
+    bytes: u64,
 }
 
 impl AclTable {
     pub(crate) fn new(seed: u64) -> AclTable {
         let by_content = HashTable::new();
-        let mut table =
-            AclTable { entries: Vec::new(), by_content, free: Vec::new(), seed, held: false, idle: Vec::new() };
+        let mut table = AclTable {
+            entries: Vec::new(),
+            by_content,
+            free: Vec::new(),
+            seed,
+            held: false,
+            idle: Vec::new(),
+            bytes: 0,
+        };
         let open = table.intern(&AclList::open());
         assert_eq!(open, OPEN);
         table
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Returns the list with this id.
@@ -65,9 +79,13 @@ impl AclTable {
         let hash = self.hash_of(list.iter().map(borrow));
         let entries = &self.entries;
         if let Some(&id) = self.by_content.find(hash, |&id| entries[id as usize].list.as_ref() == Some(list)) {
+            if self.entries[id as usize].references == 0 {
+                self.bytes += memory::of_acl(list);
+            }
             self.entries[id as usize].references += 1;
             return id;
         }
+        self.bytes += memory::of_acl(list);
         let entry = Entry { list: Some(list.clone()), references: 1 };
         let id = match self.free.pop() {
             Some(id) if !self.held => {
@@ -127,6 +145,7 @@ impl AclTable {
         if entry.references > 0 {
             return;
         }
+        self.bytes -= memory::of_acl(self.list(id));
         if self.held { self.idle.push(id) } else { self.free_entry(id) }
     }
 

@@ -205,6 +205,7 @@ impl Tree {
         self.advance_parent(header, parent, txn.parent_cversion, changed.map(|parent| parent.digest));
         let acl = self.acls.intern(&txn.acl);
         let id = self.attach(parent, NewNode { path: &txn.path, hashes, data, shared, acl, stat });
+        effects.on_child_created(&txn.path, self.slab[parent].child_count());
         // As in ZooKeeper, read the stat before a quota stats node receives its first count.
         let stat = NodeRef { tree: self, id }.stat();
         self.quota_created(&txn.path, data.map_or(0, <[u8]>::len));

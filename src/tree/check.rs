@@ -4,9 +4,9 @@
 
 use alloc::vec::Vec;
 
-use crate::digest;
 use crate::tree::{Tree, size_of_node};
 use crate::znode::{NONE, NodeId, ROOT};
+use crate::{digest, memory};
 
 impl Tree {
     /// Asserts that all incrementally maintained values match a full recomputation.
@@ -27,6 +27,8 @@ impl Tree {
             self.check_children(id, &mut stack);
         }
         assert_eq!((count, sum, size_bytes), (self.node_count(), self.digest(), self.size_bytes));
+        let nodes = (0..self.slab.id_bound()).filter_map(|id| self.slab.get(id));
+        assert_eq!(nodes.map(memory::of_node).sum::<u64>(), self.nodes_bytes);
         let owned: usize = self.ephemerals.values().map(|own| own.len()).sum();
         assert_eq!(owned, self.ephemeral_count());
     }

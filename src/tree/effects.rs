@@ -14,6 +14,9 @@ use ids::SessionId;
 use crate::acl::AclList;
 use crate::path;
 
+/// With names of 60 bytes, this many children fill the largest reply that a Java client accepts by default.
+const WIDE_CHILDREN_MIN: u32 = 16_384;
+
 /// What happened to a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ChangeKind {
@@ -71,6 +74,7 @@ pub struct Effects {
     paths: String,
     closed_session: Option<SessionId>,
     digest_mismatch: Option<DigestMismatch>,
+    wide_parent: Option<(String, u32)>,
     skips_changes: bool,
 }
 
@@ -96,6 +100,7 @@ impl Effects {
         self.paths.clear();
         self.closed_session = None;
         self.digest_mismatch = None;
+        self.wide_parent = None;
     }
 
     /// Returns the changes in firing order.
@@ -117,6 +122,17 @@ impl Effects {
     /// Returns the digest mismatch, if any. The caller only reports it.
     pub fn digest_mismatch(&self) -> Option<DigestMismatch> {
         self.digest_mismatch
+    }
+
+    /// Returns the path and the number of children of a node, if a create has taken that number to a large power of two.
+    pub fn wide_parent(&self) -> Option<(&str, u32)> {
+        self.wide_parent.as_ref().map(|(path, count)| (path.as_str(), *count))
+    }
+
+    pub(crate) fn on_child_created(&mut self, child: &str, child_count: u32) {
+        if child_count >= WIDE_CHILDREN_MIN && child_count.is_power_of_two() {
+            self.wide_parent = Some((path::split(child).0.into(), child_count));
+        }
     }
 
     pub(crate) fn skips_changes(&self) -> bool {

@@ -81,6 +81,7 @@ mod descendants;
 pub mod digest;
 pub mod effects;
 mod gaps;
+mod memory;
 pub mod node_hashes;
 pub mod node_ref;
 mod prefetch;

@@ -10,6 +10,7 @@
 //! configuration.
 
 pub(crate) mod create;
+mod growth;
 pub(crate) mod node;
 
 use alloc::boxed::Box;
@@ -27,6 +28,7 @@ use crate::node_hashes::NodeHashes;
 use crate::overlay::{NodeState, Overlay};
 use crate::path;
 use crate::prep::create::effective_kind_in_multi;
+use crate::prep::growth::Growth;
 use crate::prep::node::PreparedNode;
 use crate::request::{CreateKind, Request};
 use crate::scheme::Schemes;
@@ -51,6 +53,8 @@ pub struct PrepSettings {
     pub create2_in_multi_as_create: bool,
     /// Reject writes that would crash a Java member. Set while the ensemble may contain one.
     pub spares_java: bool,
+    /// A write fails with SYSTEMERROR if it would grow [`Tree::memory_bytes`] beyond this.
+    pub data_limit_bytes: Option<u64>,
 }
 
 impl Default for PrepSettings {
@@ -62,6 +66,7 @@ impl Default for PrepSettings {
             reconfig_enabled: false,
             create2_in_multi_as_create: false,
             spares_java: false,
+            data_limit_bytes: None,
         }
     }
 }
@@ -91,6 +96,7 @@ pub struct PrepContext<'a> {
 #[derive(Debug, Default)]
 pub struct Prep {
     pub(crate) overlay: Overlay,
+    growth: Growth,
     /// The tree's digest after all prepared transactions.
     digest: u64,
     last_zxid: Zxid,
@@ -123,6 +129,7 @@ impl Prep {
             self.digest = tree.digest();
         }
         let op = self.request(tree, cx, request).unwrap_or_else(|code| TxnOp::Error(code.to_i32()));
+        self.growth.commit(cx.zxid);
         let has_digest = tree.options().digest && !matches!(op, TxnOp::Error(_));
         Txn {
             session: cx.session,
@@ -147,6 +154,7 @@ impl Prep {
     /// Drops the changes up to `zxid`, which the tree has applied, and returns their number. Call this after each
     /// `Tree::apply` or each batch.
     pub fn applied(&mut self, zxid: Zxid) -> u64 {
+        self.growth.expire(zxid);
         self.overlay.expire(zxid)
     }
 
@@ -167,7 +175,13 @@ impl Prep {
             Request::Check { .. } => Err(Code::Unimplemented),
             Request::Create(_) | Request::Delete { .. } | Request::SetData { .. } | Request::SetAcl { .. } => {
                 check_safe_for_java(tree, cx, request)?;
-                self.simple(tree, cx, request)
+                let digest_before = self.digest;
+                let op = self.simple(tree, cx, request);
+                if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
+                    self.roll_back(cx.zxid, digest_before);
+                    return Err(Code::SystemError);
+                }
+                op
             }
         }
     }
@@ -189,22 +203,46 @@ impl Prep {
     fn multi(&mut self, tree: &Tree, cx: &PrepContext<'_>, requests: &[Request<'_>]) -> Result<TxnOp, Code> {
         let digest_before = self.digest;
         let mut ops = Vec::with_capacity(requests.len());
-        for request in requests {
-            match self.multi_op(tree, cx, request) {
-                Ok(op) => ops.push(op),
-                Err(code) => {
-                    self.overlay.roll_back(cx.zxid);
-                    self.digest = digest_before;
-                    if code == Code::MarshallingError || !requests.iter().all(is_multi_op) {
-                        return Err(Code::MarshallingError);
-                    }
-                    ops.push(TxnOp::Error(code.to_i32()));
-                    ops.resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
-                    return Ok(TxnOp::Multi(ops));
-                }
+        if let Err(code) = self.multi_ops(tree, cx, requests, &mut ops) {
+            self.roll_back(cx.zxid, digest_before);
+            if code == Code::MarshallingError || !requests.iter().all(is_multi_op) {
+                return Err(Code::MarshallingError);
             }
+            ops.push(TxnOp::Error(code.to_i32()));
+            ops.resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
         }
         Ok(TxnOp::Multi(ops))
+    }
+
+    /// Adds the operations before the first one that fails to `ops`. If they do not fit in memory together, the last one that
+    /// grows the tree fails.
+    fn multi_ops(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        requests: &[Request<'_>],
+        ops: &mut Vec<TxnOp>,
+    ) -> Result<(), Code> {
+        let mut last_growing = 0;
+        for (at, request) in requests.iter().enumerate() {
+            let before = self.growth.of_request();
+            ops.push(self.multi_op(tree, cx, request)?);
+            if self.growth.of_request() > before {
+                last_growing = at;
+            }
+        }
+        if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
+            ops.truncate(last_growing);
+            return Err(Code::SystemError);
+        }
+        Ok(())
+    }
+
+    /// Cancels the changes of the request that is being prepared.
+    fn roll_back(&mut self, zxid: Zxid, digest_before: u64) {
+        self.overlay.roll_back(zxid);
+        self.growth.forget_request();
+        (self.digest, self.hashes) = (digest_before, None);
     }
 
     fn multi_op(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<TxnOp, Code> {

@@ -29,7 +29,7 @@ use crate::quota::paths::QuotaPaths;
 use crate::snapshot::run::SnapshotRun;
 use crate::stat::StatPersisted;
 use crate::znode::{NONE, Node, NodeId, ROOT, Slab, write_path};
-use crate::{digest, path};
+use crate::{digest, memory, path};
 
 /// The replicated state, which results from applying all transactions in order.
 ///
@@ -60,6 +60,8 @@ pub struct Tree {
     digest: u64,
     pub(crate) digest_check: digest::DigestCheck,
     pub(crate) size_bytes: u64,
+    /// The estimated memory of all nodes.
+    pub(crate) nodes_bytes: u64,
 }
 
 /// A node about to be attached.
@@ -108,6 +110,7 @@ impl Tree {
             digest: 0,
             digest_check: digest::DigestCheck::default(),
             size_bytes: 0,
+            nodes_bytes: 0,
         };
         tree.add_root();
         let zero = StatPersisted::default();
@@ -122,6 +125,7 @@ impl Tree {
     fn add_root(&mut self) {
         let mut root = Node::new("", Some(b""), None, &StatPersisted::default());
         root.content_crc = digest::content_crc(path::ROOT, Some(b""));
+        self.nodes_bytes += memory::of_node(&root);
         let id = self.slab.insert(root);
         assert_eq!(id, ROOT, "the root comes first");
         // Java stores the root under both "" and "/", and counts the length of each.
@@ -268,6 +272,7 @@ impl Tree {
         if digest::is_excluded(new.path) {
             node.set_outside_digest();
         }
+        self.nodes_bytes += memory::of_node(&node);
         let next = node.next;
         let id = self.slab.insert(node);
         if next != NONE {
@@ -314,6 +319,7 @@ impl Tree {
         let node = self.slab.remove(id);
         self.acls.release(node.acl);
         self.size_bytes -= size_of_node(node_path, node.data_len());
+        self.nodes_bytes -= memory::of_node(&node);
         node
     }
 
@@ -332,9 +338,13 @@ impl Tree {
         content_crc: Option<u32>,
     ) {
         let node = &mut self.slab[id];
-        self.size_bytes -= node.data_len() as u64;
+        let (before, after) = (node.data_len(), data.map_or(0, <[u8]>::len));
+        if before != after {
+            self.size_bytes = self.size_bytes - before as u64 + after as u64;
+            self.nodes_bytes -= memory::of_node(node);
+            self.nodes_bytes += memory::of_node_with(node.name_bytes().len(), after);
+        }
         node.set_data(data, shared);
-        self.size_bytes += node.data_len() as u64;
         if self.options.digest && !node.is_outside_digest() {
             node.content_crc = content_crc.unwrap_or_else(|| digest::content_crc(node_path, data));
         }

@@ -105,6 +105,7 @@ impl FrontendSettings {
             create2_in_multi_as_create: self.config.membership.is_some(),
             // Determined later, when it is needed.
             spares_java: false,
+            data_limit_bytes: None,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::overlay::{NodeState, PendingAcl};
 use crate::owner::{self, Owner};
 use crate::path;
 use crate::prep::node::PreparedNode;
-use crate::prep::{Prep, PrepContext};
+use crate::prep::{Prep, PrepContext, growth};
 use crate::request::{Create, CreateKind};
 use crate::tree::Tree;
 use crate::txn::{CreateTxn, TxnOp, data_for_txn};
@@ -119,6 +119,11 @@ impl Prep {
         }
         let changed = parent.changed(self.record_change(tree, cx.zxid, &parent, after));
         let state = new_state(tree, cx, txn);
+        let owner = state.stat.ephemeral_owner;
+        self.growth.resize(tree, &txn.path, owner, None, Some(state.data_len));
+        if let PendingAcl::List(list) = &state.acl {
+            self.growth.use_acl(tree, list, growth::uses_reserve(tree, owner));
+        }
         let content_crc = state.content_crc;
         let digest = self.record_state(tree, cx.zxid, &txn.path, hash, state);
         self.hashes = Some(NodeHashes { path_hash: hash, content_crc, digest, changed });

@@ -80,6 +80,7 @@ impl Prep {
         after.stat.pzxid = after.stat.pzxid.max(cx.zxid.to_wire());
         self.record_change(tree, cx.zxid, &parent, after);
         self.subtract_digest(tree, &node);
+        self.growth.resize(tree, node.path, node.state.stat.ephemeral_owner, Some(node.state.data_len), None);
         self.overlay.put(tree.options().owners, node.path, node.hash, cx.zxid, None);
     }
 
@@ -105,6 +106,7 @@ impl Prep {
         after.stat.mzxid = cx.zxid.to_wire();
         after.stat.mtime = cx.time;
         after.data_len = data_len;
+        self.growth.resize(tree, path, after.stat.ephemeral_owner, Some(node.state.data_len), Some(data_len));
         if tree.options().digest && !digest::is_excluded(path) {
             after.content_crc = digest::content_crc(path, data);
         }
@@ -147,6 +149,7 @@ impl Prep {
         let mut after = node.state.clone();
         after.stat.aversion = version;
         after.acl = PendingAcl::List(acl.clone());
+        self.growth.use_acl(tree, &acl, true);
         self.record_change(tree, cx.zxid, &node, after);
         Ok(TxnOp::SetAcl { path: path.into(), acl, version })
     }
