@@ -65,7 +65,8 @@ const JAVA_ERROR_NAMES: [(Code, &str); 10] = [
     (Code::SessionClosedRequireSaslAuth, "Session closed because client failed to authenticate"),
 ];
 
-const HINTS: [(Code, &str); 7] = [
+const HINTS: [(Code, &str); 8] = [
+    (Code::SystemError, "the disk is full, or the data has reached ringkeeper.dataMemoryMb; see the server's log"),
     (Code::NotEmpty, "use deleteall to delete the znode with its descendants"),
     (Code::NoAuth, "authenticate with addauth digest user:password; getAcl shows the znode's permissions"),
     (Code::BadVersion, "use stat to see the current version"),

@@ -53,7 +53,8 @@ pub enum ClientError {
 }
 
 /// User-facing descriptions of error codes.
-const CODE_DESCRIPTIONS: [(Code, &str); 17] = [
+const CODE_DESCRIPTIONS: [(Code, &str); 18] = [
+    (Code::SystemError, "the server's disk is full, or its data has reached ringkeeper.dataMemoryMb; see its log"),
     (Code::NoNode, "no such znode"),
     (Code::NodeExists, "the znode already exists"),
     (Code::NotEmpty, "the znode has children"),

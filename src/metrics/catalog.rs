@@ -34,6 +34,8 @@ pub const SERVER: &[Gauge] = &[
     number("watch_count", "Watches set by this server's clients."),
     number("ephemerals_count", "Ephemeral znodes in the tree."),
     number("approximate_data_size", "The approximate size of all paths and data, bytes."),
+    number("data_memory_bytes", "The estimated memory of one copy of the tree."),
+    number("data_memory_limit_bytes", "The limit set by `ringkeeper.dataMemoryMb`, or 0 if there is none."),
     number("global_sessions", "Sessions that every member knows."),
     number("local_sessions", "Sessions that only this server knows."),
     number("open_file_descriptor_count", "Open file descriptors."),

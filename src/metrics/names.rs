@@ -119,6 +119,12 @@ names! {
         Heals = "self_heal_count",
         /// Writes rejected because the disk is full.
         WritesRefusedNoSpace = "writes_refused_no_space_count",
+        /// Writes that the leader rejected at `ringkeeper.dataMemoryMb`. Every member counts them.
+        WritesRefusedDataLimit = "writes_refused_data_limit_count",
+        /// Replies with a child list that were longer than half of `jute.maxbuffer`.
+        LongChildLists = "long_child_list_count",
+        /// Creates that took the number of a znode's children to a power of two, from 16,384 on.
+        WideZnodes = "wide_znode_count",
         /// Errors from which the server cannot recover.
         UnrecoverableErrors = "unrecoverable_error_count",
         /// Ensemble authentications that passed.

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
+use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig};
 use security::audit;
 
 /// The settings that can change without a restart. [`apply_reloadable`] copies the matching fields.
@@ -41,6 +41,9 @@ const RELOADED: [&str; 26] = [
     "kerberos.removeRealmFromPrincipal",
     "X509AuthenticationProvider.superUser",
 ];
+
+/// The same for [`AddedSettings`].
+const RELOADED_ADDED: [&str; 2] = ["ringkeeper.dataMemoryMb", "ringkeeper.leaderPriority"];
 
 /// Returns `old` with the reloadable settings of `new`.
 fn apply_reloadable(old: &Config, new: &Config) -> Config {
@@ -96,6 +99,12 @@ impl Reloads {
     /// Like [`latest`](Reloads::latest), but returns the list of settings that is shown to operators.
     pub fn latest_settings(&self) -> Option<Arc<[EffectiveSetting]>> {
         self.state().settings.clone()
+    }
+
+    /// Like [`next`](Reloads::next), for the settings that are not part of a [`Config`].
+    pub async fn next_added(&self, seen: &mut u64) -> AddedSettings {
+        self.next(seen).await;
+        AddedSettings::new(&self.latest_settings().expect("a reload has settings"))
     }
 
     /// Waits for a reload newer than number `seen`, and updates `seen`. Start with 0.
@@ -173,7 +182,7 @@ impl Reloader {
 
 /// Returns whether SIGHUP applies a change of the setting `key` to a running server.
 pub fn is_reloaded(key: &str) -> bool {
-    RELOADED.contains(&key) || key.starts_with("superUser.")
+    RELOADED.contains(&key) || RELOADED_ADDED.contains(&key) || key.starts_with("superUser.")
 }
 
 /// Describes the changed settings: first those that apply now, then those that need a restart.

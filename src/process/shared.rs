@@ -3,8 +3,9 @@
 //! Invariant: the flags may be slightly stale. They are only used to hold clients back, never for an irreversible
 //! decision. Connection counts are exact, because they change under one lock when a connection opens or closes.
 //!
-//! An ordinary request costs at most one relaxed load here.
+//! An ordinary request costs only relaxed loads here.
 
+pub mod data_limit;
 pub mod scrubbing;
 pub mod shedding;
 
@@ -15,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use metrics::{Counter, Metrics};
 
+use data_limit::DataLimit;
 use scrubbing::Scrubbing;
 use shedding::Shedding;
 
@@ -63,6 +65,8 @@ pub struct Shared {
     pub digest_difference: AtomicU64,
     /// The state of draining and rebalancing.
     pub shedding: Shedding,
+    /// The limit on the size of the tree.
+    pub data_limit: DataLimit,
 }
 
 /// The counters that the admin thread increments.
@@ -129,6 +133,7 @@ impl Shared {
             is_damaged: AtomicBool::new(false),
             digest_difference: AtomicU64::new(0),
             shedding: Shedding::new(frontend_count),
+            data_limit: DataLimit::default(),
         }
     }
 

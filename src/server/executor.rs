@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use config::{Config, LogStrategy};
+use config::{AddedSettings, Config, LogStrategy};
 use data_dir::host::Host;
 use data_dir::member_list;
 use data_dir::member_store::MemberStore;
@@ -37,6 +37,7 @@ use process::dump::DumpEntry;
 use process::error::RunError;
 use process::reload::Reloads;
 use process::shared::Shared;
+use process::shared::data_limit::DataLimit;
 use process::signals::Stop;
 use runtime::clock::Now;
 use runtime::notify::Notify;
@@ -69,6 +70,8 @@ use wiring::{LogEnds, RecoveredData, Wired, Wiring};
 pub struct ExecutorContext {
     /// The server's configuration.
     pub config: Config,
+    /// Its further settings.
+    pub added: AddedSettings,
     /// Which executor holds which roles, as text.
     pub layout: String,
     /// Printed once the server is listening.
@@ -100,16 +103,21 @@ impl ExecutorContext {
     ///
     /// # Errors
     /// The certificates for the other members cannot be read.
-    pub fn new(config: Config, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
+    pub fn new(config: Config, added: AddedSettings, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
         let frontend_count = plan.holders(Role::Serve).count();
+        let trees = plan.executors.iter().filter(|it| it.holds(Role::Serve) || it.holds(Role::Replica)).count();
+        let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
+        shared.data_limit = DataLimit::new(config.local.auto_data_limit_bytes(frontend_count, trees));
+        shared.data_limit.set(added.data_limit_bytes);
         Ok(ExecutorContext {
             link: config.membership.as_ref().map(link_settings).transpose()?,
             has_peers: config.membership.is_some(),
             config,
+            added,
             layout: plan.to_string(),
             greeting: None,
             stop,
-            shared: Arc::new(Shared::new(frontend_count, TRACE_MASK_DEFAULT)),
+            shared: Arc::new(shared),
             status_queries: RequestChannel::default(),
             node_queries: RequestChannel::default(),
             backups: BackupChannels::default(),

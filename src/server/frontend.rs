@@ -32,6 +32,7 @@ mod responder;
 pub mod resume;
 mod rewatch;
 pub mod settings;
+mod sizes;
 #[cfg(test)]
 mod tests;
 pub mod throttle;

@@ -14,7 +14,7 @@ use admin::balance::Balancing;
 use admin::tls::AdminTls;
 use admin::{AdminState, PageHistory, RestoreGate};
 use client::transport;
-use config::{Config, EffectiveSetting, TlsStores, without_secrets};
+use config::{AddedSettings, Config, EffectiveSetting, TlsStores, without_secrets};
 use data_dir::host::OsHost;
 use data_dir::offline::restored;
 use data_dir::recovery;
@@ -69,8 +69,8 @@ pub fn run(
     let dump = ThreadDump::default();
     let reloads = reloader.as_ref().map_or_else(Reloads::default, Reloader::reloads);
     let stop = Stop::on_signals(dump.clone(), reloader).map_err(|source| RunError::Runtime(source.into()))?;
-    let context =
-        ExecutorContext { greeting, reloads, certificates, ..ExecutorContext::new(config, plan, stop.clone())? };
+    let context = ExecutorContext::new(config, AddedSettings::new(&settings), plan, stop.clone())?;
+    let context = ExecutorContext { greeting, reloads, certificates, ..context };
     let restore_gate = RestoreGate::default();
     admin::start(admin_state(&context, settings, restore_gate.clone())?);
     systemd::notify_when_ready(context.status_queries.clone());

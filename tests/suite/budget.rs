@@ -19,7 +19,7 @@ const LARGE: usize = 1_000_000;
 const WRITERS: usize = 20;
 const OUTSTANDING: usize = 10;
 
-fn rss_mib(server: &Server) -> usize {
+pub(crate) fn rss_mib(server: &Server) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", server.process_id().expect("it runs"))).expect("Linux");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a process has memory");
     line.split_whitespace().next().and_then(|kib| kib.parse::<usize>().ok()).expect("a number") / 1024

@@ -28,6 +28,7 @@ mod config_files;
 mod container;
 mod curator;
 mod damaged_pages;
+mod data_limit;
 mod defects;
 mod dev;
 mod differential;

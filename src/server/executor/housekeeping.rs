@@ -91,6 +91,7 @@ impl<H: Host> Housekeeping<H> {
         runtime::spawn(Rc::clone(&this).serve_snapshot_requests(context.backups.snapshots.clone())).detach();
         runtime::spawn(Rc::clone(&this).serve_scrubber()).detach();
         runtime::spawn(Rc::clone(&this).receive_reloads(context.reloads.clone())).detach();
+        runtime::spawn(Rc::clone(&this).receive_added_settings(context.reloads.clone())).detach();
         runtime::spawn(this.take_snapshots()).detach();
     }
 
@@ -195,6 +196,15 @@ impl<H: Host> Housekeeping<H> {
         loop {
             let config = reloads.next(&mut seen).await;
             self.config.replace(config);
+        }
+    }
+
+    /// Applies the reloaded settings that take effect at once.
+    async fn receive_added_settings(self: Rc<Self>, reloads: Reloads) {
+        let mut seen = 0;
+        loop {
+            let added = reloads.next_added(&mut seen).await;
+            self.shared.data_limit.set(added.data_limit_bytes);
         }
     }
 

@@ -174,7 +174,7 @@ impl<'a> Reporter<'a> {
         mntr::states(&mut out, self.context.mode, replica.ensemble.as_ref());
         let (requests, responses) = (&metrics.requests, metrics.responses);
         let [plain_from_here, plain_from_afar] = self.context.shared.plain_connections();
-        let gauges: [(&str, i64); 31] = [
+        let gauges: [(&str, i64); 33] = [
             ("min_latency", requests.min_ms as i64),
             ("max_latency", requests.max_ms as i64),
             ("packets_received", metrics.packets_received as i64),
@@ -186,6 +186,8 @@ impl<'a> Reporter<'a> {
             ("watch_count", sum(query, |frontend| frontend.watch_count) as i64),
             ("ephemerals_count", tree.ephemeral_count() as i64),
             ("approximate_data_size", tree.approximate_data_size() as i64),
+            ("data_memory_bytes", tree.memory_bytes() as i64),
+            ("data_memory_limit_bytes", self.context.shared.data_limit.bytes() as i64),
             ("global_sessions", tree.sessions().len() as i64),
             ("local_sessions", replica.local_sessions as i64),
             ("max_file_descriptor_count", host::descriptors_max()),

@@ -69,7 +69,7 @@ impl Frontend {
             self.respond(reply_to.origin.conn, now, |client| client.answer_before_write());
         }
         work::charge(committed.work_units());
-        let Frontend { context, conns, output, watches, effects, results, digests, metrics, .. } = self;
+        let Frontend { context, conns, output, watches, effects, results, digests, stats, metrics, .. } = self;
         let keeps_results = resume::keeps_results(context, results);
         effects.set_skips_changes(watches.is_empty() && !keeps_results);
         // Every frontend applies every transaction, and their metrics and audit lines are added up.
@@ -79,7 +79,11 @@ impl Frontend {
                 output.audit.on_session_end(txn.session, context);
             }
         }
+        let before_bytes = context.tree.borrow().memory_bytes();
         let result = context.tree.borrow_mut().apply_hashed(txn, committed.hashes, effects);
+        if context.index == 0 {
+            stats.sizes.on_applied(txn, before_bytes, effects, context, metrics, now.monotonic);
+        }
         digests.on_applied(txn.zxid, effects, context, metrics);
         if keeps_results {
             results.record(txn, &result, effects);

@@ -30,6 +30,7 @@ use super::read::listing::PendingListing;
 use super::read::multi_read::PendingMultiRead;
 use super::read::{Reading, TreeView, Unanswered};
 use super::reply::encode_result;
+use super::sizes::is_long_list;
 use super::watching::watcher;
 use crate::mailbox::messages::{Committed, ReplyTo};
 use long::LongReplies;
@@ -99,7 +100,13 @@ impl Responder<'_> {
         let encoded = encode_reply(&**link, turn.xid, zxid, |frame| reading.answer(op, body, frame));
         drop(tree);
         match encoded {
-            Ok(len) => self.end_turn(turn, zxid, len),
+            Ok(len) => {
+                if matches!(op, OpCode::GetChildren | OpCode::GetChildren2) && is_long_list(len, self.context) {
+                    let path = String::from_utf8_lossy(codec::request::peek_path(body).unwrap_or_default());
+                    self.stats.sizes.on_long_list(&path, len, self.conn, self.metrics, self.now.monotonic);
+                }
+                self.end_turn(turn, zxid, len);
+            }
             Err(Unanswered::Refused(code)) => self.reply_code(turn, zxid, code.to_i32()),
             Err(Unanswered::ManyChildren(path)) => {
                 let listing = PendingListing::new(&mut self.context.tree.borrow_mut(), path, op);

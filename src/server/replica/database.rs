@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ids::Zxid;
 use process::memory;
-use process::shared::LogRoom;
+use process::shared::{LogRoom, Shared};
 use runtime::notify::Notify;
 use runtime::work;
 use tree::effects::Effects;
@@ -32,6 +32,7 @@ pub struct Database {
     /// `None` if the frontend on this executor applies the announced transactions to `tree`.
     effects: Option<Effects>,
     settings: PrepSettings,
+    shared: Arc<Shared>,
     log: Rc<LogPort>,
     snapshots: Rc<SnapshotControl>,
     /// Messages for the log that wait until no snapshot is being written.
@@ -57,6 +58,7 @@ impl Database {
             tree: Rc::clone(&parts.tree),
             effects: parts.applies.then(Effects::without_changes),
             settings: parts.settings.clone(),
+            shared: Arc::clone(&parts.shared),
             log: Rc::clone(&parts.log),
             snapshots: Rc::new(SnapshotControl::new(parts.snapshot_dir.clone(), Rc::clone(&parts.log))),
             deferred: VecDeque::new(),
@@ -80,6 +82,11 @@ impl Database {
 
     pub fn settings(&self) -> &PrepSettings {
         &self.settings
+    }
+
+    /// Returns the limit on the tree's memory that writes must keep.
+    pub fn data_limit_bytes(&self) -> Option<u64> {
+        self.shared.data_limit.enforced(&self.tree.borrow())
     }
 
     pub fn log(&self) -> &LogPort {

@@ -163,6 +163,7 @@ impl Leading<'_> {
         let is_local = self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown;
         let standing = if is_local { SessionState::Local } else { SessionState::Open };
         let (Sequencer { prep, settings, .. }, time) = (&mut *self.sequencer, self.now.wall.to_i64());
+        settings.data_limit_bytes = self.db.data_limit_bytes();
         let context = PrepContext { session, standing, cxid, zxid, time, identities, frame, settings };
         let (closing, touched) = (matches!(request, Request::CloseSession).then(runtime::now), prep.touched());
         let mut txn = prep.prepare(&self.db.tree().borrow(), &context, request);

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use config::{Config, Define};
+use config::{AddedSettings, Config, Define, LoadedConfig};
 use data_dir::host::FixedLimits;
 use data_dir::recovery::read_ahead::LoadThreads;
 use server::replica::member::ROLL_OVER_AT;
@@ -57,6 +57,8 @@ pub struct Deployment {
     pub request_len_max: usize,
     /// The size of a log segment in KiB. It is below what `zoo.cfg` allows.
     pub segment_kib: u32,
+    /// Replaces `ringkeeper.dataMemoryMb=auto`, which depends on the real host. 0 means no limit.
+    pub data_limit_bytes: u64,
     /// The limits that no setting changes.
     pub limits: FixedLimits,
     /// The size of a socket's send buffer. It is at least [`WINDOW`].
@@ -101,6 +103,7 @@ impl Deployment {
             settings,
             request_len_max: 12 << 10,
             segment_kib,
+            data_limit_bytes: 0,
             limits,
             send_buffer_len,
         }
@@ -115,7 +118,7 @@ impl Deployment {
     ///
     /// # Panics
     /// If a real server could not start with it.
-    pub fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> (Config, Plan) {
+    pub fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> (Config, AddedSettings, Plan) {
         let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n", data_dir.display());
         text += "jute.maxbuffer.extrasize=1048576\nringkeeper.connectionMemoryMb=64\n";
         text += &format!("standaloneEnabled={}\n", self.is_standalone);
@@ -128,8 +131,10 @@ impl Deployment {
         let defines: Vec<_> =
             properties.into_iter().chain([&*request_len_max]).map(|it| Define::parse(&it[2..])).collect();
         let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &(node + 1).to_string(), &defines);
-        let mut config =
-            loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}")).config;
+        let LoadedConfig { mut config, effective, .. } =
+            loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}"));
+        let mut added = AddedSettings::new(&effective);
+        added.data_limit_bytes.get_or_insert(self.data_limit_bytes);
         // A real server takes the version from the name of its dynamic configuration file.
         config.membership.iter_mut().for_each(|membership| membership.version = members.version());
         config.local.storage.segment_size_kib = self.segment_kib;
@@ -138,6 +143,6 @@ impl Deployment {
         let layout = links.iter().fold(self.layout.to_owned(), |layout, link| layout.replace(link, ""));
         let layout = layout.parse().expect("the layout is valid");
         let options = PlanOptions { has_peers: config.membership.is_some(), layout, ..PlanOptions::default() };
-        (config, tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs"))
+        (config, added, tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs"))
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use config::Config;
+use config::{AddedSettings, Config};
 use data_dir::host::Host as _;
 use data_dir::recovery::data_paths::DataPaths;
 use output::cause::with_cause;
@@ -50,12 +50,12 @@ impl Server {
     /// Starts the server process. After a disaster, the operator's command runs first, as a process of its own.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
         let Start { config: members, data_dir, .. } = Server::prepare(setup, context);
-        let (config, plan) = setup.deployment.load(context.id(), &members, &data_dir);
+        let (config, added, plan) = setup.deployment.load(context.id(), &members, &data_dir);
         let (stop, may_fail) = (Stop::default(), contains(setup.may_fail, context.id()));
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
             None => {
-                let served = serve(config, plan, stop.clone());
+                let served = serve(config, added, plan, stop.clone());
                 Program::new(setup, context, async move {
                     let ended = served.await;
                     // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
@@ -126,10 +126,10 @@ impl Server {
     }
 }
 
-async fn serve(config: Config, plan: Plan, stop: Stop) -> Result<(), String> {
+async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> Result<(), String> {
     // A real server creates the directory when it locks it.
     SimHost::disk().create_dir(&DataPaths::new(&config).base).await.map_err(|error| error.to_string())?;
-    let context = ExecutorContext::new(config, &plan, stop).map_err(|error| with_cause(&error))?;
+    let context = ExecutorContext::new(config, added, &plan, stop).map_err(|error| with_cause(&error))?;
     run_executors::<SimHost>(&plan, context, &ThreadDump::default()).await.map_err(|error| with_cause(&error))
 }
 

@@ -298,7 +298,7 @@ impl Trial for StaleListTrial {
 }
 
 impl EnsembleTrial {
-    /// Switches on the operator's requests, local sessions, read-only mode, tight races and connection limits, each in
+    /// Switches on the operator's requests, local sessions, read-only mode, tight races and limits, each in
     /// some runs.
     fn draw_features(&self, random: &mut Random, setup: &mut Setup, nodes: usize) {
         if random.chance(33) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
@@ -325,6 +325,9 @@ impl EnsembleTrial {
             setup.deployment.set("maxClientCnxns=1");
         } else if random.chance(10) {
             setup.deployment.set(&format!("maxCnxns={}", nodes - setup.servers));
+        }
+        if random.chance(20) {
+            setup.deployment.data_limit_bytes = random.pick(&[2_000, 4_000, 20_000]);
         }
     }
 

@@ -10,6 +10,7 @@ mod ensemble;
 mod observer;
 mod stream;
 
+mod data_limit;
 mod digests;
 mod durability;
 mod elections;

@@ -59,6 +59,11 @@ impl PendingListing {
         self.encoded.held_bytes()
     }
 
+    /// Returns the path of the parent, and the bytes written so far.
+    pub(crate) fn path_and_len(&self) -> (&str, usize) {
+        (&self.path, self.encoded.len_bytes())
+    }
+
     /// Writes one slice. Returns false if the list is complete.
     pub(crate) fn step(&mut self, tree: &mut Tree) -> bool {
         let has_more = tree.listing_step(self.id, work::slice_len(SLICE_NAMES), |name| {

@@ -8,6 +8,7 @@ use tree::code::Code;
 
 use super::Responder;
 use crate::frontend::pipeline::{LongReply, Turn};
+use crate::frontend::sizes::is_long_list;
 use crate::mailbox::messages::ConnId;
 
 /// The units of work for one slice of a long reply.
@@ -91,6 +92,10 @@ impl Responder<'_> {
                 self.reply(turn, self.context.zxid(), |frame| reads.append_to(frame))
             }
             (LongReply::Listing(listing), None) => {
+                let (path, len) = listing.path_and_len();
+                if is_long_list(len, self.context) {
+                    self.stats.sizes.on_long_list(path, len, self.conn, self.metrics, self.now.monotonic);
+                }
                 let (zxid, record) = listing.finish(&mut self.metrics.namespaces);
                 self.reply(turn, zxid, |frame| record.append_to(frame));
                 self.conn.link.outbox().raw(&std::mem::take(&mut self.conn.notifications.held));

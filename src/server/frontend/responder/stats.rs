@@ -10,6 +10,7 @@ use super::Responder;
 use crate::frontend::connection::op_letters;
 use crate::frontend::inspect::slow::SlowLog;
 use crate::frontend::pipeline::RequestContext;
+use crate::frontend::sizes::SizeWarnings;
 
 /// What a frontend records about replies besides its metrics.
 #[derive(Default)]
@@ -21,6 +22,7 @@ pub struct ReplyStats {
     /// Samples requests to find the busiest clients and paths.
     pub sampler: RequestSampler,
     pub slow: SlowLog,
+    pub sizes: SizeWarnings,
     /// The operation and the time of the last reply, for the thread dump.
     pub last: Option<(Option<OpCode>, Millis)>,
 }

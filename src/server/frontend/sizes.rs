@@ -1,0 +1,180 @@
+//! Warns of a tree that nears its memory limit, and of child lists that near what a Java client can read.
+
+use ids::Millis;
+use metrics::{Counter, Metrics};
+use output::log_throttle::LogThrottle;
+use status::roles::Mode;
+use tree::code::Code;
+use tree::effects::Effects;
+use tree::txn::{Txn, TxnOp};
+
+use super::connection::Conn;
+use super::context::Context;
+
+/// The top-level znodes whose growth is tracked. A further one replaces the one that has changed least.
+const TRACKED_MAX: usize = 64;
+/// Names and paths are cut to this many bytes.
+const PATH_LEN_MAX: usize = 256;
+/// The time in which past growth loses half of its weight.
+const HALF_LIFE_MS: i64 = 600_000;
+
+const LIST_ADVICE: &str =
+    "a Java client cannot read a list above its jute.maxbuffer, so delete children or spread them over several parents";
+
+/// The state of a frontend's warnings about sizes.
+pub struct SizeWarnings {
+    growth: RecentGrowth,
+    throttle: LogThrottle,
+}
+
+impl Default for SizeWarnings {
+    fn default() -> SizeWarnings {
+        SizeWarnings { growth: RecentGrowth::default(), throttle: LogThrottle::of_clients() }
+    }
+}
+
+impl SizeWarnings {
+    /// Handles a transaction that was applied to a tree of `before_bytes`.
+    #[inline]
+    pub fn on_applied(
+        &mut self,
+        txn: &Txn,
+        before_bytes: u64,
+        effects: &Effects,
+        context: &Context,
+        metrics: &mut Metrics,
+        now: Millis,
+    ) {
+        let (tree, limit) = (context.tree.borrow(), &context.shared.data_limit);
+        let grown_bytes = tree.memory_bytes().cast_signed() - before_bytes.cast_signed();
+        if grown_bytes != 0
+            && let Some(path) = changed_path(&txn.op)
+        {
+            self.growth.add(path, grown_bytes, now);
+        }
+        if let Some((path, children)) = effects.wide_parent() {
+            metrics.count(Counter::WideZnodes, 1);
+            if self.throttle.on_failed("children", &format!("{children}{}", shortened(path)), now) {
+                tracing::warn!(path = shortened(path), session = %txn.session, "a znode has {children} children; {LIST_ADVICE}");
+            }
+        }
+        if context.mode == Mode::Idle {
+            return;
+        }
+        let is_enforced = limit.enforced(&tree).is_some();
+        if is_rejected(&txn.op) {
+            metrics.count(Counter::WritesRefusedDataLimit, 1);
+            self.warn_of_tree("writes fail because the data has reached the leader's memory limit", context, now);
+        } else if limit.is_near(&tree) && is_enforced {
+            self.warn_of_tree("the data is near its memory limit, at which writes that add data fail", context, now);
+        } else if limit.is_near(&tree) {
+            self.warn_of_tree(
+                "the memory limit is suspended, because the data was above it at the start",
+                context,
+                now,
+            );
+        }
+    }
+
+    /// Handles a child list of `len` bytes that [`is_long_list`].
+    pub fn on_long_list(&mut self, path: &str, len: usize, conn: &Conn, metrics: &mut Metrics, now: Millis) {
+        metrics.count(Counter::LongChildLists, 1);
+        let (path, session) = (shortened(path), conn.session);
+        if self.throttle.on_failed("list", path, now) {
+            tracing::warn!(path, %session, peer = %conn.peer(), "a child list has {len} bytes; {LIST_ADVICE}");
+        }
+    }
+
+    #[cold]
+    fn warn_of_tree(&mut self, state: &str, context: &Context, now: Millis) {
+        if self.throttle.on_failed("tree", state, now) {
+            tracing::warn!(
+                used_mib = context.tree.borrow().memory_bytes() >> 20,
+                limit_mib = context.shared.data_limit.bytes() >> 20,
+                growing = self.growth.largest(),
+                "{state}; delete znodes, which `ringkeeper cli du /` helps to find, or raise ringkeeper.dataMemoryMb"
+            );
+        }
+    }
+}
+
+/// Returns whether a reply of `len` bytes is more than half of what a client with this server's `jute.maxbuffer` accepts.
+#[inline]
+pub fn is_long_list(len: usize, context: &Context) -> bool {
+    len > context.settings.frame_len_max_bytes / 2
+}
+
+/// Returns whether the leader rejected a write at its limit. No other transaction has this error.
+fn is_rejected(op: &TxnOp) -> bool {
+    match op {
+        TxnOp::Error(code) => *code == Code::SystemError.to_i32(),
+        TxnOp::Multi(ops) => ops.iter().any(is_rejected),
+        _ => false,
+    }
+}
+
+/// Returns a path that `op` changes. Its other paths are usually below the same top-level znode.
+fn changed_path(op: &TxnOp) -> Option<&str> {
+    match op {
+        TxnOp::Multi(ops) => ops.iter().find(|op| matches!(op, TxnOp::Create(_))).or(ops.last())?.path(),
+        TxnOp::CloseSession { paths } => paths.as_ref()?.first().map(|path| &**path),
+        op => op.path(),
+    }
+}
+
+fn shortened(path: &str) -> &str {
+    &path[..path.floor_char_boundary(PATH_LEN_MAX)]
+}
+
+/// The net growth below each top-level znode, in bytes. Creates alone would blame a busy queue for another client's leak.
+#[derive(Default)]
+struct RecentGrowth {
+    /// The last one that changed is first.
+    by_top: Vec<(Box<str>, i64)>,
+    halves_at: Option<Millis>,
+}
+
+impl RecentGrowth {
+    fn add(&mut self, path: &str, bytes: i64, now: Millis) {
+        if self.halves_at.is_none_or(|at| now >= at) {
+            self.by_top.iter_mut().for_each(|(_, bytes)| *bytes /= 2);
+            self.halves_at = Some(now.plus(HALF_LIFE_MS));
+        }
+        // The root's own children are counted together.
+        let top = path.bytes().skip(1).position(|byte| byte == b'/').map_or("/", |len| shortened(&path[..=len]));
+        let at = self.by_top.iter().position(|(known, _)| **known == *top).unwrap_or_else(|| self.track(top));
+        self.by_top[at].1 += bytes;
+        self.by_top.swap(0, at);
+    }
+
+    fn track(&mut self, top: &str) -> usize {
+        if self.by_top.len() == TRACKED_MAX {
+            let least = (0..TRACKED_MAX).min_by_key(|at| self.by_top[*at].1.abs());
+            self.by_top.swap_remove(least.expect("the list is full"));
+        }
+        self.by_top.push((top.into(), 0));
+        self.by_top.len() - 1
+    }
+
+    fn largest(&self) -> Option<&str> {
+        self.by_top.iter().filter(|(_, bytes)| *bytes > 0).max_by_key(|(_, bytes)| *bytes).map(|(top, _)| &**top)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_leak_stands_out_among_busy_znodes_and_old_growth() {
+        let mut growth = RecentGrowth::default();
+        growth.add("/old/data", 1_000_000, Millis::new(0));
+        for minute in 0..200 {
+            let (busy, now) = (format!("/queue{minute}/item"), Millis::new(minute * 60_000));
+            for (path, bytes) in [("/leak/a/b", 100), (&busy, 50_000), (&busy, -50_000)] {
+                growth.add(path, bytes, now);
+            }
+        }
+        assert_eq!((growth.largest(), growth.by_top.len()), (Some("/leak"), TRACKED_MAX));
+    }
+}
