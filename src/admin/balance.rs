@@ -12,6 +12,7 @@ pub mod messages;
 pub mod plan;
 mod poll;
 pub(super) mod rebalance;
+mod unlisted;
 
 use http_body_util::{BodyExt as _, Limited};
 use hyper::StatusCode;
@@ -29,6 +30,7 @@ use crate::commands::NOT_SERVING;
 use crate::{AdminState, QUERY_TIMEOUT, query_status};
 use closing::Closer;
 use messages::{DrainRequest, RebalanceRequest};
+use unlisted::Trials;
 
 /// Maximum length of a request body, in bytes.
 const BODY_LEN_MAX: usize = 4096;
@@ -39,7 +41,7 @@ pub struct Balancing {
     /// The drain in progress.
     drain: watch::Sender<Option<DrainRequest>>,
     /// Held during a round of rebalancing, so that the rates of several callers do not add up.
-    round: Mutex<()>,
+    round: Mutex<Trials>,
 }
 
 /// The commands of this module.

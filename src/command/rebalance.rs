@@ -3,6 +3,7 @@
 //! The command asks each member for one round at a time (`admin::balance`), and decides when to stop. The members
 //! decide what to close.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 ///
 /// Members that have more than their share close connections gradually, and their clients reconnect to other members.
 /// Sessions that own ephemerals, local sessions, ClickHouse and clients of `ringkeeper proxy` are spared. Nothing is closed
-/// while a member lags behind the leader.
+/// while a member lags behind the leader. A member that receives none of the disconnected clients is left out.
 ///
 /// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
 #[derive(Debug, Args)]
@@ -64,7 +65,8 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
     let request = RebalanceRequest { rate: arguments.rate, dry_run: arguments.dry_run };
     let (mut futile_rounds, mut printed, mut settled_at) = (0, String::new(), Instant::now());
     loop {
-        let rounds = run_round(&mut ports, request).await?;
+        let mut rounds = run_round(&mut ports, request).await?;
+        let unlisted = remove_unlisted(&mut rounds);
         // The members see slightly different numbers. The result is even only if it is for all of them.
         let view = rounds.iter().find(|round| plan::spread(&round.members) != Spread::Even).unwrap_or(&rounds[0]);
         let (members, closed) = (&view.members, rounds.iter().map(|round| round.closed).sum::<usize>());
@@ -80,7 +82,10 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
         }
         let is_late = Instant::now() >= deadline;
         match spread {
-            Spread::Even if Instant::now() >= settled_at => break check_complete(&rounds)?,
+            Spread::Even if Instant::now() >= settled_at => {
+                report_unlisted(&unlisted, members)?;
+                break check_complete(&rounds)?;
+            }
             Spread::Blocked(member) if is_late || arguments.dry_run => {
                 return Err(format!("no client is moved while {member}. Check it with `ringkeeper status`"));
             }
@@ -116,6 +121,27 @@ async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Res
     }
     failures.iter().for_each(|reason| errln!("warning: {reason}. That server closes no connections"));
     Ok(rounds)
+}
+
+/// Removes the members that any round reports as unlisted from all rounds, and returns their ids. A member that closes no
+/// connections cannot find them itself.
+fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<u64> {
+    let unlisted: BTreeSet<u64> = rounds.iter().flat_map(|round| &round.unlisted).copied().collect();
+    for round in rounds {
+        round.members.retain(|member| member.state != Availability::Accepting || !unlisted.contains(&member.id));
+    }
+    unlisted
+}
+
+/// Names the unlisted members. Fails if the others are even only because a single one is left.
+fn report_unlisted(unlisted: &BTreeSet<u64>, others: &[MemberLoad]) -> Result<(), String> {
+    for id in unlisted {
+        errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
+    }
+    if !unlisted.is_empty() && others.iter().filter(|member| member.state == Availability::Accepting).count() < 2 {
+        return Err("the members stay uneven: list all of them in the clients' connect strings".to_owned());
+    }
+    Ok(())
 }
 
 /// Fails if the members only seem even because one cannot query the others, and so takes them to be down.
@@ -165,7 +191,15 @@ mod tests {
 
     fn round(id: u64, states: [Availability; 3]) -> RebalanceRound {
         let members = (1..).zip(states).map(|(id, state)| MemberLoad { id, state, connections: 0 }).collect();
-        RebalanceRound { id, members, closed: 0 }
+        RebalanceRound { id, members, closed: 0, unlisted: Vec::new() }
+    }
+
+    #[test]
+    fn a_single_listed_member_is_not_even() {
+        for (unlisted, is_even) in [(vec![3], true), (vec![2, 3], false)] {
+            let mut rounds = [round(2, [Accepting; 3]), RebalanceRound { unlisted, ..round(1, [Accepting; 3]) }];
+            assert_eq!(report_unlisted(&remove_unlisted(&mut rounds), &rounds[0].members).is_ok(), is_even);
+        }
     }
 
     /// Regression: members that could not query each other each saw only themselves, and so counted as even.

@@ -50,6 +50,9 @@ pub struct RebalanceRound {
     pub members: Vec<MemberLoad>,
     /// The connections that this member has closed in the round.
     pub closed: usize,
+    /// The members that this one leaves out, because the clients that it disconnected did not go there.
+    #[serde(default)]
+    pub unlisted: Vec<u64>,
 }
 
 /// One member, as another member sees it.

@@ -80,11 +80,11 @@ pub(super) fn successors(members: &[MemberLoad], attempts: usize) -> Vec<u64> {
     accepting(members).chain(unknown).map(|member| member.id).collect()
 }
 
-fn accepting(members: &[MemberLoad]) -> impl Iterator<Item = &MemberLoad> {
+pub(super) fn accepting(members: &[MemberLoad]) -> impl Iterator<Item = &MemberLoad> {
     members.iter().filter(|member| member.state == Availability::Accepting)
 }
 
-fn tolerance(fewest: u32) -> u32 {
+pub(super) fn tolerance(fewest: u32) -> u32 {
     (fewest.saturating_mul(TOLERANCE_PERCENT) / 100).max(TOLERANCE_MIN)
 }
 

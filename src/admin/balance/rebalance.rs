@@ -6,27 +6,35 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ids::Sid;
 use process::shared::shedding::Group;
 use runtime::clock;
 use tokio::time::sleep;
 
 use super::closing::{Closer, STEPS_PER_SECOND};
 use super::messages::{MemberLoad, Rate, RebalanceRequest, RebalanceRound, describe};
-use super::{Failure, own_id, plan, poll};
-use crate::AdminState;
+use super::unlisted::Trials;
+use super::{Failure, own_id, own_status, plan, poll};
+use crate::{AdminState, peers};
 
 /// The pause after a round that closed nothing.
 const IDLE_PAUSE: Duration = Duration::from_secs(3);
+/// The time for disconnected clients to reconnect, before a poll decides a trial. A Java client may wait 2 s.
+const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 
 /// Runs one round.
 pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Result<RebalanceRound, Failure> {
-    let _only_round = admin.balancing.round.lock().await;
+    let mut trials = admin.balancing.round.lock().await;
     let members = poll::members(admin).await?;
-    let closed = if request.dry_run { 0 } else { close_excess(admin, &members, request.rate).await? };
+    let unlisted = find_unlisted(admin, &members, &mut trials).await?;
+    let closed = if request.dry_run { 0 } else { close_excess(admin, &members, &mut trials, request.rate).await? };
     if closed > 0 {
         tracing::info!(closed, connections = describe(&members), "rebalancing: client connections closed");
     }
-    Ok(RebalanceRound { id: own_id(admin), members, closed })
+    if trials.allowance() == 0 {
+        sleep(RECONNECT_WAIT).await;
+    }
+    Ok(RebalanceRound { id: own_id(admin), members, closed, unlisted })
 }
 
 /// Runs rounds until the server stops.
@@ -38,11 +46,27 @@ pub(crate) async fn run(admin: Arc<AdminState>, rate: Rate) {
     }
 }
 
+/// Updates the trials, and returns the members that clients do not list.
+async fn find_unlisted(admin: &AdminState, members: &[MemberLoad], trials: &mut Trials) -> Result<Vec<u64>, Failure> {
+    let specs = peers::members(&admin.config, &own_status(admin).await?);
+    let known: Vec<u64> = trials.unlisted().collect();
+    trials.on_poll(members, |id| specs.get(&Sid::new(id)).is_some_and(|spec| spec.is_observer), clock::monotonic());
+    for member in trials.unlisted().filter(|id| !known.contains(id)) {
+        tracing::warn!(member, "rebalancing: leaving out a member that clients do not list, or cannot reach");
+    }
+    Ok(trials.unlisted().collect())
+}
+
 /// Closes connections for one second. It takes that long even if there are few, which gives their clients time to
 /// reconnect before the next poll.
-async fn close_excess(admin: &AdminState, members: &[MemberLoad], rate: Rate) -> Result<usize, Failure> {
+async fn close_excess(
+    admin: &AdminState,
+    members: &[MemberLoad],
+    trials: &mut Trials,
+    rate: Rate,
+) -> Result<usize, Failure> {
     let allowance = admin.shared.shedding.recent().allowance(plan::total(members), clock::monotonic());
-    let wanted = plan::excess(members, own_id(admin)).min(allowance);
+    let wanted = plan::excess(&trials.listed(members), own_id(admin)).min(allowance).min(trials.allowance());
     if wanted == 0 {
         return Ok(0);
     }
@@ -51,5 +75,6 @@ async fn close_excess(admin: &AdminState, members: &[MemberLoad], rate: Rate) ->
         let count = closer.next_step(rate).await.min(wanted - closed);
         closed += closer.close_idle(Group::Movable, count).await?.closed;
     }
+    trials.on_closed(closed);
     Ok(closed)
 }

@@ -91,6 +91,20 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
     assert!(most - fewest <= fewest / 10 + 2, "{:?}", clients.shares());
 }
 
+/// Regression: the members tried to fill the observer with 400 disconnects, and the command failed.
+#[test]
+fn an_observer_that_no_client_lists_is_left_out() {
+    let ensemble = ensemble_of(&[(); 4].map(|()| under_test()), Settings::new().observers(1));
+    let servers = format!("{},{}", admin_addresses(&ensemble), ensemble.admin_address(3));
+    let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
+    let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]));
+    assert!(finished.status.success() && finished.stderr.contains("member 4 is left out"), "{finished:?}");
+    // It is about 60. A member that counts another's query as the observer's client closes 16 more.
+    assert!(
+        [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed")).into_iter().all(|count| count < 100)
+    );
+}
+
 #[test]
 fn the_setting_rebalances_without_an_admin_port() {
     let mut ensemble = three(Settings::new().line("ringkeeper.rebalanceRate", 100));

@@ -1,0 +1,166 @@
+//! Finds the members that clients do not list, so that rebalancing stops trying to fill them.
+//!
+//! A server cannot see connect strings, and an unlisted member looks like one that has just restarted. Each member that has
+//! too few connections is therefore on *trial*: only a few connections are closed for it, and more for each that it gains.
+//!
+//! Invariant: a member counts as unlisted only after those are used up, and only until its connections change.
+
+use std::collections::BTreeMap;
+
+use ids::Millis;
+
+use super::messages::{Availability, MemberLoad};
+use super::plan::{accepting, tolerance, total};
+
+/// A trial closes enough connections that a listed member would expect this many of them.
+const ARRIVALS_EXPECTED: usize = 4;
+/// The trials are forgotten after this long without a round, because the clients may have been changed.
+const REMEMBERED_MS: i64 = 60_000;
+
+/// One member's trials of the others, by server id.
+#[derive(Default)]
+pub(super) struct Trials {
+    by_member: BTreeMap<u64, Trial>,
+    updated_at: Option<Millis>,
+}
+
+struct Trial {
+    /// The fewest connections that the member has had.
+    fewest: u32,
+    /// Its connections at the last poll, or when it was found to be unlisted.
+    latest: u32,
+    closed: usize,
+    closed_max: usize,
+    is_unlisted: bool,
+}
+
+impl Trials {
+    /// Updates the trials from a poll.
+    pub(super) fn on_poll(&mut self, members: &[MemberLoad], is_observer: impl Fn(u64) -> bool, now: Millis) {
+        if self.updated_at.replace(now).is_some_and(|at| now >= at.plus(REMEMBERED_MS)) {
+            self.by_member.clear();
+        }
+        self.by_member.retain(|id, trial| members.iter().any(|member| member.id == *id && trial.still_applies(member)));
+        let listed = self.listed(members);
+        let mean = total(&listed) / accepting(&listed).count().max(1);
+        let most = accepting(members).map(|member| member.connections).max().unwrap_or(0);
+        let step = (ARRIVALS_EXPECTED * accepting(members).count()).min(total(members));
+        for &MemberLoad { id, connections, .. } in accepting(members) {
+            if connections as usize >= mean || most - connections <= tolerance(connections) {
+                self.by_member.remove(&id);
+                continue;
+            }
+            // Clients try their servers in turn, so after a rolling restart many of them reach the empty member only at
+            // their second move. Voters are seldom unlisted, and get the longer trial.
+            let first_step = if is_observer(id) { step } else { step.max(mean) };
+            let trial = self.by_member.entry(id).or_insert_with(|| Trial::new(connections));
+            if !trial.is_unlisted {
+                (trial.fewest, trial.latest) = (trial.fewest.min(connections), connections);
+                let was_used_up = trial.closed >= trial.closed_max;
+                trial.closed_max = first_step + step * (connections - trial.fewest) as usize;
+                trial.is_unlisted = was_used_up && trial.closed >= trial.closed_max;
+            }
+        }
+    }
+
+    /// Records that connections were closed.
+    pub(super) fn on_closed(&mut self, count: usize) {
+        self.by_member.values_mut().for_each(|trial| trial.closed += count);
+    }
+
+    /// Returns how many more connections may be closed. At 0, the next poll decides a trial.
+    pub(super) fn allowance(&self) -> usize {
+        let open = self.by_member.values().filter(|trial| !trial.is_unlisted);
+        open.map(|trial| trial.closed_max.saturating_sub(trial.closed)).min().unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn unlisted(&self) -> impl Iterator<Item = u64> {
+        self.by_member.iter().filter(|(_, trial)| trial.is_unlisted).map(|(id, _)| *id)
+    }
+
+    /// Returns `members` without those that accept clients, but are unlisted.
+    pub(super) fn listed(&self, members: &[MemberLoad]) -> Vec<MemberLoad> {
+        let is_left_out =
+            |member: &MemberLoad| member.state == Availability::Accepting && self.unlisted().any(|id| id == member.id);
+        members.iter().filter(|member| !is_left_out(member)).copied().collect()
+    }
+}
+
+impl Trial {
+    fn new(connections: u32) -> Trial {
+        Trial { fewest: connections, latest: connections, closed: 0, closed_max: usize::MAX, is_unlisted: false }
+    }
+
+    /// Returns false if the member has stopped or lost its clients, or if it was unlisted and has gained some.
+    fn still_applies(&self, member: &MemberLoad) -> bool {
+        let has_changed = member.connections.abs_diff(self.latest) > tolerance(self.latest);
+        match member.state {
+            Availability::Accepting => !has_changed || (!self.is_unlisted && member.connections > self.latest),
+            Availability::Down | Availability::Draining | Availability::LeadingOnly => false,
+            _ => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balance::plan::{Spread, excess, spread};
+
+    const START: Millis = Millis::new(0);
+
+    fn loads(counts: [u32; 4]) -> Vec<MemberLoad> {
+        (0..)
+            .zip(counts)
+            .map(|(id, connections)| MemberLoad { id, state: Availability::Accepting, connections })
+            .collect()
+    }
+
+    /// Rebalances clients that list the first `listed` members, until those are even. Returns the number of disconnects,
+    /// and the first member's trials.
+    fn rebalance(mut counts: [u32; 4], listed: usize, is_observer: bool) -> (usize, Trials) {
+        let (mut all, mut disconnects): ([Trials; 4], _) = (Default::default(), 0);
+        for _round in 0..100 {
+            let members = loads(counts);
+            for (from, trials) in all.iter_mut().enumerate() {
+                trials.on_poll(&members, |id| is_observer && id == 3, START);
+                let count = excess(&trials.listed(&members), from as u64).min(trials.allowance());
+                trials.on_closed(count);
+                for _ in 0..count {
+                    counts[from] -= 1;
+                    counts[(from + 1 + disconnects % (listed - 1)) % listed] += 1;
+                    disconnects += 1;
+                }
+            }
+        }
+        assert_eq!(spread(&loads(counts)[..listed]), Spread::Even, "{counts:?}");
+        (disconnects, std::mem::take(&mut all[0]))
+    }
+
+    #[test]
+    fn an_unlisted_observer_costs_the_same_few_disconnects_at_any_size() {
+        for counts in [[50, 50, 50, 0], [50, 50, 50, 10], [5000, 5000, 5000, 0]] {
+            assert_eq!(rebalance(counts, 3, true).0, 48);
+        }
+        assert!(rebalance([75, 75, 0, 0], 3, true).0 < 150, "a restarted voter is filled meanwhile");
+    }
+
+    #[test]
+    fn an_unlisted_voter_costs_less_than_one_disconnect_for_each_client() {
+        assert!(rebalance([50, 50, 50, 0], 3, false).0 < 150);
+    }
+
+    #[test]
+    fn a_listed_observer_is_filled() {
+        assert_eq!(rebalance([5000, 5000, 5000, 0], 4, true).1.unlisted().count(), 0);
+    }
+
+    #[test]
+    fn a_member_is_unlisted_until_it_gains_clients_or_rebalancing_pauses() {
+        for (connections, after_ms, expected) in [(2, 0, Some(3)), (5, 0, None), (0, REMEMBERED_MS, None)] {
+            let mut trials = rebalance([50, 50, 50, 0], 3, true).1;
+            trials.on_poll(&loads([50, 50, 50, connections]), |id| id == 3, START.plus(after_ms));
+            assert_eq!(trials.unlisted().next(), expected);
+        }
+    }
+}
