@@ -9,7 +9,7 @@
 use std::{
     cell::Cell,
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     os::fd::{AsFd, OwnedFd},
     rc::Rc,
     time::Duration,
@@ -93,13 +93,14 @@ impl Listener {
 
     /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
     /// least one other works. For example, `localhost` has an IPv6 address even if the kernel has no IPv6.
+    /// `0.0.0.0` includes IPv6.
     ///
     /// # Errors
     /// As for [`bind`](Listener::bind), if an address is in use or none is local.
     pub fn bind_each(at: &[SocketAddr], options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Vec<Listener>> {
         let (mut listeners, mut missing) = (Vec::new(), None);
         for address in at {
-            match Listener::bind(ListenAddress::At(*address), options, pool) {
+            match with_ipv6(*address, |address| Listener::bind(ListenAddress::At(address), options, pool)) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if is_missing(&error) => {
                     tracing::info!(%address, %error, "skipping a listen address that this host does not have");
@@ -187,6 +188,27 @@ impl Accepted {
     pub fn bind(self, pool: &Rc<Pool>) -> io::Result<Connection> {
         Connection::new(Stream::new(self.socket)?, self.connection, pool)
     }
+}
+
+/// Opens a non-blocking listener for a thread that is not an executor. `0.0.0.0` includes IPv6.
+///
+/// # Errors
+/// As for [`Listener::bind`].
+pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = with_ipv6(address, |address| Ok(listen_at(address, &ListenOptions::default())?))?;
+    let listener = TcpListener::from(socket);
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// Binds `0.0.0.0` for both address families, as Java does. IPv4 alone remains if the kernel has no IPv6, or if another
+/// process has the port there.
+fn with_ipv6<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+    if address.ip() != Ipv4Addr::UNSPECIFIED {
+        return bind(address);
+    }
+    bind((Ipv6Addr::UNSPECIFIED, address.port()).into())
+        .or_else(|error| bind(address).inspect(|_| tracing::info!(%address, %error, "listening without IPv6")))
 }
 
 fn is_missing(error: &io::Error) -> bool {

@@ -10,7 +10,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use crate::jute::Reader;
 
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-const FIXED_LEN: usize = 16;
 const COMMAND_LOCAL: u8 = 0x20;
 const COMMAND_PROXY: u8 = 0x21;
 const FAMILY_UNKNOWN: u8 = 0x00;
@@ -21,6 +20,9 @@ const FAMILY_TCP6: u8 = 0x21;
 /// load balancers use the same range.
 const SUBJECT_TYPE: u8 = 0xe7;
 const SUBJECT_MARKER: &[u8] = b"RNGK";
+
+/// The length of a header's fixed part. Its last two bytes are the length of the rest.
+pub const FIXED_LEN: usize = 16;
 
 /// The longest certificate subject that a header carries, in bytes.
 pub const SUBJECT_LEN_MAX: usize = 8 * 1024;

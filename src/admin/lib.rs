@@ -24,7 +24,7 @@ pub mod tls;
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -169,7 +169,7 @@ pub fn start(admin: AdminState) {
     let configured = [(HttpPort::Admin, operators.admin), (HttpPort::Metrics, operators.metrics)];
     let mut listeners = Vec::new();
     for (port, address) in configured.into_iter().filter_map(|(port, address)| Some((port, address?))) {
-        match listen(address) {
+        match net::listener::bind_std(address) {
             Ok(listener) => listeners.push((port, listener)),
             Err(error) => tracing::warn!(
                 "cannot listen on {address} for HTTP: {error}. The server continues without this port; {}",
@@ -196,12 +196,6 @@ fn hint(port: HttpPort) -> &'static str {
         HttpPort::Admin => "choose another with admin.serverPort, or set admin.enableServer=false",
         HttpPort::Metrics => "choose another with metricsProvider.httpPort",
     }
-}
-
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = TcpListener::bind(address)?;
-    listener.set_nonblocking(true)?;
-    Ok(listener)
 }
 
 fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
@@ -235,7 +229,7 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
 }
 
 async fn accept(admin: Arc<AdminState>, port: HttpPort, listener: tokio::net::TcpListener) {
-    http_server::accept(listener, |stream, peer| serve(Arc::clone(&admin), port, stream, peer.ip())).await;
+    http_server::accept(listener, |stream, peer| serve(Arc::clone(&admin), port, stream, peer)).await;
 }
 
 async fn handshake(
@@ -251,12 +245,16 @@ async fn handshake(
     Ok((stream, certificate))
 }
 
-async fn serve(admin: Arc<AdminState>, port: HttpPort, stream: tokio::net::TcpStream, address: IpAddr) {
+async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::TcpStream, address: IpAddr) {
+    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
+    let limit = if port == HttpPort::Admin && admin.secure.is_some() { tls::HANDSHAKE_TIMEOUT } else { idle };
+    let Ok(has_header) = http_server::skip_proxy_header(&mut stream, limit).await else { return };
     // A failed handshake is the client's problem, and not worth a log line.
     let Ok((stream, certificate)) = handshake(&admin, port, stream).await else { return };
+    // A load balancer's callers must not get the rights of its address.
+    let port = if has_header { HttpPort::Metrics } else { port };
     let requests = Connection::new(port, Peer { address, is_tls: matches!(stream, Stream::Tls(_)), certificate });
     let answer = |request| async { requests.answer(&admin, request).await.into_response(admin.secure.is_some()) };
-    let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
     let lifetime = if port == HttpPort::Admin { ADMIN_CONNECTION_LIFETIME_MAX } else { http_server::METRICS_LIFETIME };
     match stream {
         Stream::Plain(stream) => http_server::serve(stream, idle, lifetime, answer).await,

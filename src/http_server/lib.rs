@@ -4,7 +4,8 @@
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::net::SocketAddr;
+use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
+use proto::proxy_protocol::{FIXED_LEN, Header};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -27,16 +29,42 @@ pub const METRICS_LIFETIME: Duration = Duration::from_secs(600);
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before `accept` is retried, for example when file descriptors have run out.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pause before an incomplete PROXY protocol header is examined again. Peeking does not wait for further bytes.
+const PEEK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Spawns the task that `start` returns for each connection. Runs until the process exits.
-pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: impl Fn(TcpStream, SocketAddr) -> F) {
+/// Spawns the task that `start` returns for each connection. An IPv4 peer has its IPv4 address, also on an IPv6 socket.
+/// Runs until the process exits.
+pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: impl Fn(TcpStream, IpAddr) -> F) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-        match listener.accept().await.map(|(stream, peer)| start(stream, peer)) {
+        match listener.accept().await.map(|(stream, peer)| start(stream, peer.ip().to_canonical())) {
             Ok(task) => drop(tokio::spawn(async move { drop((task.await, slot)) })),
             Err(_) => sleep(ACCEPT_RETRY_PAUSE).await,
         }
     }
+}
+
+/// Discards the PROXY protocol header that some load balancers also send in health checks, and returns whether there was
+/// one. Its contents are ignored, so the sender need not be trusted.
+///
+/// # Errors
+/// If the connection ends, or its first bytes or the header take longer than `limit`.
+pub async fn skip_proxy_header(stream: &mut TcpStream, limit: Duration) -> io::Result<bool> {
+    let skip = async {
+        let mut fixed = [0; FIXED_LEN];
+        loop {
+            match stream.peek(&mut fixed).await? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                len if Header::decode(&fixed[..len]).is_err() => return Ok(false),
+                FIXED_LEN => break,
+                _ => sleep(PEEK_PAUSE).await,
+            }
+        }
+        let [.., high, low] = fixed;
+        let mut header = vec![0; FIXED_LEN + usize::from(u16::from_be_bytes([high, low]))];
+        stream.read_exact(&mut header).await.map(|_| true)
+    };
+    timeout(limit, skip).await?
 }
 
 /// Answers a connection's requests. It is closed if a request's header takes longer than `idle`, and after `lifetime`, so

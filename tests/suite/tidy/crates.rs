@@ -35,7 +35,7 @@ const PRODUCT: [(&str, &str, &[&str]); 32] = [
     ("cli", "src/cli", &["recipe", "tls", "output"]),
     ("load", "src/load", &["client", "net", "output"]),
     ("backup", "src/backup", &["client", "codec", "http_client", "storage", "tuning"]),
-    ("http_server", "src/http_server", &[]),
+    ("http_server", "src/http_server", &["proto"]),
     ("metrics", "src/metrics", &["tree"]),
     ("status", "src/status", &["config", "metrics", "output", "runtime"]),
     ("security", "src/security", &["http_client", "status"]),
