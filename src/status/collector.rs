@@ -42,7 +42,8 @@ impl Collector {
             FourLetterCommand::Mntr => vec![(own, Scan::Quotas(String::new()))],
             FourLetterCommand::Cons | FourLetterCommand::Stat => on_each(Scan::Connections(0)),
             FourLetterCommand::Crst => on_each(Scan::ResetStats(0)),
-            FourLetterCommand::Wchc | FourLetterCommand::Wchp => on_each(Scan::Watches(0)),
+            FourLetterCommand::Wchc => [on_each(Scan::Watchers(0)), on_each(Scan::Watches(0))].concat(),
+            FourLetterCommand::Wchp => on_each(Scan::Watches(0)),
             // The totals of several frontends cannot simply be added, because they may watch the same paths.
             FourLetterCommand::Wchs if frontends.len() > 1 => on_each(Scan::Watches(0)),
             FourLetterCommand::Dump => {
@@ -69,6 +70,7 @@ impl Collector {
             Row::Watch(watcher, session, path) => {
                 self.by_path.entry((index, path)).or_default().push((watcher, session))
             }
+            Row::Watcher(watcher, session) => _ = self.by_session.entry((index, watcher, session)).or_default(),
             Row::Ephemeral(owner, path) => _ = self.ephemerals.insert(path, owner),
             Row::Session(session, timeout_ms) => self.report.known_sessions.push((session, timeout_ms)),
             Row::Quota(path, limits, usage) => self.quotas.add(&path, &limits, &usage),

@@ -26,6 +26,8 @@ pub enum Scan {
     ResetStats(u32),
     /// A frontend's data watches.
     Watches(u32),
+    /// A frontend's connections that have or had a data watch.
+    Watchers(u32),
     /// The tree's ephemerals.
     Ephemerals(u32),
     /// The tree's sessions.
@@ -54,6 +56,8 @@ pub enum Row {
     Timeout(SocketAddr, SessionId, i32),
     /// A watch's connection, session and path.
     Watch(WatcherId, SessionId, String),
+    /// A connection that has or had a data watch, and its session.
+    Watcher(WatcherId, SessionId),
     /// An ephemeral's owner and path.
     Ephemeral(SessionId, String),
     /// A session and its timeout in ms.
@@ -125,7 +129,7 @@ impl Row {
         match self {
             Row::Watch(.., path) | Row::Ephemeral(_, path) => path.len(),
             Row::Quota(path, limits, usage) => path.len() + limits.len() + usage.len(),
-            Row::Connection(_) | Row::Timeout(..) | Row::Session(..) | Row::Expiry(..) => 0,
+            Row::Connection(_) | Row::Timeout(..) | Row::Watcher(..) | Row::Session(..) | Row::Expiry(..) => 0,
         }
     }
 }

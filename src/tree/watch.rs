@@ -150,8 +150,8 @@ impl Default for WatchedPath {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watcher {
     pub(crate) head: u32,
-    /// The number of distinct paths that it watches in the `Data` and `Recursive` lists.
-    pub(crate) data_paths: u32,
+    /// Whether it has ever had a watch in the data table. As in ZooKeeper, reports then include it until it is removed.
+    pub(crate) is_reported: bool,
     /// The last trigger that notified it, so that each trigger notifies it only once.
     pub(crate) last_trigger: u64,
     /// Its watches are fired only by [`Watches::replay`].
@@ -159,7 +159,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    const IDLE: Watcher = Watcher { head: NONE, data_paths: 0, last_trigger: 0, is_paused: false };
+    const IDLE: Watcher = Watcher { head: NONE, is_reported: false, last_trigger: 0, is_paused: false };
 }
 
 /// All watches of a server, or of one of its cores.
@@ -180,7 +180,7 @@ pub struct Watches {
 /// Totals of the data table, as reported by the `wchs` command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WatchTotals {
-    /// The number of watchers with at least one watch.
+    /// The number of watchers that have or had a watch.
     pub connections: usize,
     /// The number of paths with at least one watch.
     pub paths: usize,
@@ -256,7 +256,7 @@ impl Watches {
         let head = state.head;
         if head == NONE {
             state.is_paused = false;
-            assert_eq!(state.data_paths, 0, "all of the watcher's registrations were removed");
+            self.totals.connections -= usize::from(core::mem::take(&mut state.is_reported));
             return false;
         }
         self.clear_modes(head, ALL);
@@ -392,7 +392,7 @@ impl Watches {
         self.by_key.remove(key_hash(watcher, path, list), at);
         self.counts[list as usize] -= 1;
         if !self.is_counted_elsewhere(WatcherId(watcher), path, list) {
-            self.discount_data_pair(watcher, path);
+            self.discount_data_pair(path);
         }
         if self.paths[path].heads == [NONE; LISTS] {
             let entry = self.paths.remove(path);
@@ -419,18 +419,16 @@ impl Watches {
         let (entry, state) = (&mut self.paths[path], &mut self.watchers[slot]);
         self.totals.watches += 1;
         self.totals.paths += usize::from(entry.data_watchers == 0);
-        self.totals.connections += usize::from(state.data_paths == 0);
+        self.totals.connections += usize::from(!state.is_reported);
         entry.data_watchers += 1;
-        state.data_paths += 1;
+        state.is_reported = true;
     }
 
-    fn discount_data_pair(&mut self, watcher: u32, path: u32) {
-        let (entry, state) = (&mut self.paths[path], &mut self.watchers[watcher as usize]);
+    fn discount_data_pair(&mut self, path: u32) {
+        let entry = &mut self.paths[path];
         entry.data_watchers -= 1;
-        state.data_paths -= 1;
         self.totals.watches -= 1;
         self.totals.paths -= usize::from(entry.data_watchers == 0);
-        self.totals.connections -= usize::from(state.data_paths == 0);
     }
 }
 

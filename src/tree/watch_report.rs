@@ -3,6 +3,11 @@
 use crate::watch::{RegistrationList, WatcherId, Watches};
 
 impl Watches {
+    /// Returns whether the watcher has or had a watch in the data table.
+    pub fn is_reported(&self, watcher: WatcherId) -> bool {
+        self.watchers.get(watcher.0 as usize).is_some_and(|state| state.is_reported)
+    }
+
     /// Returns each slot from `first` on, with its watch if that is in the data table. A watch never changes its slot. A
     /// watcher's recursive watch and its other watches on the same path have separate slots.
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(WatcherId, &str)>)> {

@@ -270,7 +270,24 @@ fn check_date(date: &str) {
 
 #[test]
 fn watch_reports_name_the_same_watches() {
-    let pair = Pair::start();
+    let mut pair = Pair::start();
+    compare_watch_reports(&pair);
+    // Connections whose data watches had fired or were removed used to be missing.
+    for (server, sessions) in [&pair.zookeeper, &pair.ours].into_iter().zip(&mut pair.sessions) {
+        const ANY_WATCH: i32 = 3;
+        sessions[0].set("/b", b"", -1).expect("it exists");
+        let [mut removing, mut of_children] = [(); 2].map(|()| Session::open(server.address()));
+        removing.get("/a", true).expect("it exists");
+        removing.call(opcode::REMOVE_WATCHES, &Writer::new().string("/a").int(ANY_WATCH).done()).expect("it is set");
+        of_children.children("/a", true).expect("it exists");
+        sessions.extend([removing, of_children]);
+    }
+    compare_watch_reports(&pair);
+    pair.sessions.iter_mut().for_each(|sessions| sessions.remove(0).close());
+    compare_watch_reports(&pair);
+}
+
+fn compare_watch_reports(pair: &Pair) {
     pair.agree("wchs", str::to_owned);
     for command in ["wchc", "wchp"] {
         // The order of the blocks, and of the lines within them, is unspecified.

@@ -19,6 +19,7 @@ use status::roles::{FrontendStatus, RoleStatus, StatusQueryId};
 use status::scan::{Page, Row, Scan};
 use status::status_report::StatusReport;
 use status::text;
+use tree::watch::WatcherId;
 
 use super::connection::{Conn, Phase, op_letters, shed};
 use super::four_letter::Reporter;
@@ -159,6 +160,10 @@ impl Frontend {
                 // A watcher has no session while the watches of its closed connection are being removed.
                 let row = watch.and_then(|(id, path)| Some(Row::Watch(id, conns.in_slot(id.0)?.session, path.into())));
                 (Scan::Watches(slot), row)
+            })),
+            Scan::Watchers(first) => Page::fill((first..conns.slot_count() as u32).map(|slot| {
+                let conn = conns.in_slot(slot).filter(|_| self.watches.is_reported(WatcherId(slot)));
+                (Scan::Watchers(slot), conn.map(|conn| Row::Watcher(WatcherId(slot), conn.session)))
             })),
             Scan::Ephemerals(first) => Page::of_ephemerals(&tree, first),
             Scan::Sessions(first) => Page::of_sessions(&tree, first),

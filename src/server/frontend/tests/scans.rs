@@ -41,6 +41,7 @@ fn every_table_is_read_in_pages_of_one_slice() {
         Scan::Connections(0),
         Scan::Timeouts(0),
         Scan::Watches(0),
+        Scan::Watchers(0),
         Scan::Sessions(SessionId::NONE),
         Scan::Quotas(String::new()),
         Scan::Expiries(SessionScope::Global, 0),
