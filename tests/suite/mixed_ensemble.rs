@@ -15,7 +15,7 @@ use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter;
 use support::server::Kind;
-use support::wire::{Reader, Writer, code, opcode};
+use support::wire::{Reader, Stat, Writer, code, opcode};
 use tree::acl::Identity;
 use zab::message::{Hello, Packet};
 
@@ -280,4 +280,41 @@ fn writes_that_crash_java_members_are_refused_in_a_mixed_ensemble() {
     }
     ensemble.member(2).wait_for_log("would permanently crash ZooKeeper members");
     assert_eq!(ensemble.wait_for_agreement(), 2);
+}
+
+/// No ensemble used to return the stat. The log must still be one that ZooKeeper 3.8.0 can replay after a rollback.
+#[test]
+fn create2_in_a_multi_returns_its_stat_and_survives_a_rollback() {
+    let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
+    let follower = (ensemble.wait_for_agreement() + 1) % 3;
+    (0..3).for_each(|member| check_create2_in_multi(&ensemble, member));
+    ensemble.kill(follower);
+    check_create2_in_multi(&ensemble, (follower + 1) % 3);
+    ensemble.replace(follower, &Kind::ZooKeeper380);
+    check_create2_in_multi(&ensemble, (follower + 1) % 3);
+    ensemble.check_equal();
+}
+
+/// Pipelines two multis with different kinds of create, and checks that exactly each create2 returns its stat.
+fn check_create2_in_multi(ensemble: &Ensemble, member: usize) {
+    const SEQUENTIAL: i32 = 2;
+    let mut session = ensemble.session(member);
+    let multis = [[opcode::CREATE2, opcode::CREATE], [opcode::CREATE, opcode::CREATE2]];
+    for ops in multis {
+        let create = |multi: Writer, op| {
+            multi.int(op).byte(0).int(-1).string("/n").buffer(Some(b"value")).open_acl().int(SEQUENTIAL)
+        };
+        session.send(opcode::MULTI, &ops.into_iter().fold(Writer::new(), create).int(-1).byte(1).int(-1).done());
+    }
+    for (ops, reply) in multis.map(|ops| (ops, session.receive_reply().expect("the member serves"))) {
+        let mut reader = Reader::new(&reply.body);
+        for op in ops {
+            assert_eq!((reader.int(), reader.byte(), reader.int()), (Some(op), Some(0), Some(0)), "member {member}");
+            let path = reader.string().expect("a path");
+            if op == opcode::CREATE2 {
+                assert_eq!(Stat::read(&mut reader), Some(session.exists(&path, false).expect("it was created")));
+            }
+        }
+    }
+    session.close();
 }

@@ -270,6 +270,9 @@ impl Dispatcher<'_> {
         }
         let body = self.intake.copier.body(frame, HEADER_LEN);
         let (reply_to, session) = (client.submit(request, body.len()), client.conn.session);
+        if op == OpCode::Multi && client.context.mode != Mode::Standalone {
+            client.conn.pipeline.keep_multi(&body);
+        }
         let (cxid, identities) = (Xid::new(request.xid), Arc::clone(&client.conn.identities));
         let write = Write { reply_to, session, cxid, op, body, identities, received: request.received };
         if client.context.settings.audit.is_some() {

@@ -99,8 +99,8 @@ struct Entry {
 
 /// What a request waits for.
 enum Wait {
-    /// The replica's result for this id: a transaction, a rejection or a session.
-    Result(u32),
+    /// The replica's result for this id: a transaction, a rejection or a session. A multi may keep its body.
+    Result(u32, Option<Bytes>),
     /// The replica's report that it has delivered all earlier commits. The sync then becomes a read.
     Sync(u32, Bytes),
     /// Only the requests before it.
@@ -129,7 +129,7 @@ impl Pipeline {
     /// Whether the next request may start. None may while a control request is unanswered, so that no write overtakes it.
     #[inline]
     pub fn may_start(&self, is_write: impl FnOnce() -> bool) -> bool {
-        let is_control = |last: &Entry| last.request.op.is_none() && matches!(last.wait, Wait::Result(_));
+        let is_control = |last: &Entry| last.request.op.is_none() && matches!(last.wait, Wait::Result(..));
         let must_wait = self.entries.back().is_some_and(is_control) || (self.backlog.long_reads > 0 && is_write());
         self.entries.len() < LEN_MAX && !must_wait
     }
@@ -150,8 +150,21 @@ impl Pipeline {
     #[inline]
     pub fn submit(&mut self, request: RequestContext, body_len: usize, is_large: bool) -> u32 {
         self.last_id = self.last_id.wrapping_add(1);
-        self.push_entry(request, Wait::Result(self.last_id), body_len, is_large);
+        self.push_entry(request, Wait::Result(self.last_id, None), body_len, is_large);
         self.last_id
+    }
+
+    /// Keeps the body of the multi that was just submitted, because its reply depends on it.
+    pub fn keep_multi(&mut self, body: &Bytes) {
+        if let Some(Entry { wait: Wait::Result(_, multi), .. }) = self.entries.back_mut() {
+            *multi = Some(body.clone());
+        }
+    }
+
+    /// Takes the body of the oldest request, if it was kept.
+    #[inline]
+    pub fn take_multi(&mut self) -> Option<Bytes> {
+        if let Wait::Result(_, multi) = &mut self.entries.front_mut()?.wait { multi.take() } else { None }
     }
 
     /// Adds a sync, and returns its id.
@@ -181,18 +194,19 @@ impl Pipeline {
     /// Begins the turn of a write that has just been applied. If an earlier request is unanswered, it gets no reply instead.
     #[inline]
     pub fn on_committed(&mut self, id: u32) -> Option<Turn> {
-        let turn = self.pop_if(|first| matches!(first.wait, Wait::Result(first) if first == id));
+        let turn = self.pop_if(|first| matches!(first.wait, Wait::Result(first, _) if first == id));
         if turn.is_none() {
-            let entry = self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(_)));
+            let entry = self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(..)));
             let wait = std::mem::replace(&mut entry.expect("a write is queued until its commit").wait, Wait::Forever);
-            assert!(matches!(wait, Wait::Result(first) if first == id), "commits arrive in request order");
+            assert!(matches!(wait, Wait::Result(first, _) if first == id), "commits arrive in request order");
         }
         turn.map(|(turn, _)| turn)
     }
 
     /// Begins the turn of the handshake, which is a connection's first request.
     pub fn on_handshake_result(&mut self) -> Option<Turn> {
-        self.pop_if(|first| first.request.is_handshake() && matches!(first.wait, Wait::Result(_))).map(|(turn, _)| turn)
+        self.pop_if(|first| first.request.is_handshake() && matches!(first.wait, Wait::Result(..)))
+            .map(|(turn, _)| turn)
     }
 
     /// Begins the turn of the oldest request, if it waits for nothing else.
@@ -247,7 +261,7 @@ impl Pipeline {
     }
 
     fn waiting(&mut self, id: u32) -> Option<&mut Entry> {
-        self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(at) | Wait::Sync(at, _) if at == id))
+        self.entries.iter_mut().find(|entry| matches!(entry.wait, Wait::Result(at, _) | Wait::Sync(at, _) if at == id))
     }
 
     #[inline]

@@ -1,8 +1,8 @@
 //! Encodes the result of a write as the record of its reply.
 
-use proto::jute::{Record as _, Writer};
+use proto::jute::{Reader, Record as _, Writer};
 use proto::opcode::OpCode;
-use proto::record::{ErrorResponse, GetDataResponse, MultiHeader, encode_multi_end};
+use proto::record::{ErrorResponse, GetDataResponse, MultiHeader, MultiOp, MultiRequest, encode_multi_end};
 use tree::apply::OpResult;
 use tree::request::CreateKind;
 
@@ -25,6 +25,24 @@ pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
         | OpResult::SessionClosed
         | OpResult::Error(_) => {}
     }
+}
+
+/// Returns the result of the multi in `body` with a stat for each create2, or `None` if `result` needs no change.
+///
+/// An ensemble logs such a create2 as a create. ZooKeeper before 3.8.2 cannot apply it, and may replay the log after a
+/// rollback. Only the request therefore shows whether the client expects a stat.
+pub(super) fn restore_create2<'t>(result: &OpResult<'t>, body: &[u8]) -> Option<OpResult<'t>> {
+    let OpResult::Multi(results) = result else { return None };
+    results.iter().find(|result| matches!(result, OpResult::Created { kind: CreateKind::Create, .. }))?;
+    let MultiRequest { ops } = MultiRequest::decode(&mut Reader::new(body)).ok()?;
+    ops.iter().find(|op| matches!(op, MultiOp::Create2(_)))?;
+    let mut results = results.clone();
+    for pair in results.iter_mut().zip(&ops) {
+        if let (OpResult::Created { kind, .. }, MultiOp::Create2(_)) = pair {
+            *kind = CreateKind::Create2;
+        }
+    }
+    Some(OpResult::Multi(results))
 }
 
 fn encode_multi(results: &[OpResult<'_>], writer: &mut Writer<'_>) {
