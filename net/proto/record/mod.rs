@@ -36,7 +36,9 @@ pub use node::{
     ExistsRequest, ExistsResponse, GetDataRequest, GetDataResponse, SetDataRequest, SetDataResponse,
 };
 pub use request::{Request, fuzz_request};
-pub use resume::{ProxyEnsemble, ProxyHello, ProxyMove, ProxyWelcome, RESUME_OP, ResumeRequest, fuzz_resume};
+pub use resume::{
+    ProxyEnsemble, ProxyHello, ProxyLimit, ProxyMove, ProxyWelcome, RESUME_OP, ResumeRequest, fuzz_resume,
+};
 pub use security::{AuthPacket, ClientInfo, SaslRequest, SaslResponse, WhoAmIResponse};
 pub use server::{ErrorResponse, ReconfigRequest, SyncRequest, SyncResponse};
 pub use stat::Stat;

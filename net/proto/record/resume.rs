@@ -43,6 +43,12 @@ records! {
         id: i64,
     }
 
+    /// Follows the [`ProxyEnsemble`], so that a proxy can warn before the member refuses its connections.
+    ProxyLimit {
+        /// The member's `maxClientCnxns`. 0 means no limit.
+        connections_per_address: i32,
+    }
+
     /// Restores the watches of a session that has moved, and asks for what it missed.
     ///
     /// Many watches take several requests, each with its own reply. After the last request, the member sends the missed
@@ -111,6 +117,15 @@ impl ProxyEnsemble {
     }
 }
 
+impl ProxyLimit {
+    /// Returns the record that follows the ensemble in `frame`. ZooKeeper and older members send none.
+    pub fn find(frame: &[u8]) -> Option<ProxyLimit> {
+        let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
+        ProxyWelcome::decode(&mut reader).and_then(|_| ProxyEnsemble::decode(&mut reader)).ok()?;
+        ProxyLimit::decode(&mut reader).ok()
+    }
+}
+
 /// Fuzz target: decodes arbitrary bytes as each of these records, and checks that it survives encoding.
 ///
 /// # Panics
@@ -125,7 +140,9 @@ pub fn fuzz_resume(bytes: &[u8]) {
     if let (Some(welcome), Ok(response)) = (ProxyWelcome::find(bytes), decode(bytes)) {
         assert_eq!(ProxyWelcome::find(&welcome.append_to(response)), Some(welcome));
         if let Some(ensemble) = ProxyEnsemble::find(bytes) {
-            assert_eq!(ProxyEnsemble::find(&ensemble.append_to(welcome.append_to(response))), Some(ensemble));
+            let (mut frame, limit) = (ensemble.append_to(welcome.append_to(response)), ProxyLimit::find(bytes));
+            frame.extend(limit.iter().flat_map(encode));
+            assert_eq!((ProxyEnsemble::find(&frame), ProxyLimit::find(&frame)), (Some(ensemble), limit));
         }
     }
     if let Ok(request) = decode::<ResumeRequest<'_>>(bytes) {

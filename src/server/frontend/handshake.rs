@@ -73,8 +73,8 @@ pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_gr
         ConnectResponse::refused(read_only)
     };
     // A proxy always gets the welcome, so that it can disregard a refusal by another ensemble.
-    let response = match conn.proxy.map(|_| resume::welcome(client.context, results, conn.sender_address())) {
-        Some((member, ensemble)) => ensemble.append_to(member.append_to(response)),
+    let response = match conn.proxy {
+        Some(_) => resume::welcome(client.context, results, conn.sender_address(), response),
         None => proto::jute::encode(&response),
     };
     client.reply_to_handshake(turn, &response);

@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering;
 
 use ids::Zxid;
 use metrics::Counter;
-use proto::jute::Record as _;
-use proto::record::{ProxyEnsemble, ProxyWelcome};
+use proto::jute::{Record as _, encode};
+use proto::record::{ConnectResponse, ProxyEnsemble, ProxyLimit, ProxyWelcome};
 use runtime::work::{self, Slice};
 use status::roles::Mode;
 use tree::code::Code;
@@ -38,8 +38,13 @@ pub(super) fn keeps_results(context: &Context, results: &mut ResultRing) -> bool
     context.shared.has_proxy() && results.start(context.tree.borrow().last_zxid())
 }
 
-/// Returns the records that follow the ConnectResponse for a proxy that connects from `sender`.
-pub(super) fn welcome(context: &Context, results: &mut ResultRing, sender: IpAddr) -> (ProxyWelcome, ProxyEnsemble) {
+/// Encodes `response` with the records that follow it for a proxy that connects from `sender`.
+pub(super) fn welcome(
+    context: &Context,
+    results: &mut ResultRing,
+    sender: IpAddr,
+    response: ConnectResponse<'_>,
+) -> Vec<u8> {
     context.shared.set_has_proxy();
     keeps_results(context, results);
     let proxy_protocol = &context.settings.config.local.proxy_protocol;
@@ -49,7 +54,9 @@ pub(super) fn welcome(context: &Context, results: &mut ResultRing, sender: IpAdd
         proxy_protocol_port: proxy_protocol.port.filter(|_| proxy_protocol.trusts(sender)).map_or(0, i32::from),
     };
     let id = context.shared.ensemble_id.load(Ordering::Relaxed).cast_signed();
-    (member, if context.mode == Mode::Standalone { ProxyEnsemble::STANDALONE } else { ProxyEnsemble { id } })
+    let ensemble = if context.mode == Mode::Standalone { ProxyEnsemble::STANDALONE } else { ProxyEnsemble { id } };
+    let limit = ProxyLimit { connections_per_address: context.settings.config.local.max_client_cnxns.cast_signed() };
+    [ensemble.append_to(member.append_to(response)), encode(&limit)].concat()
 }
 
 /// Restores the next watches, and after the last one replays the next transactions. Returns true when the request is done.
