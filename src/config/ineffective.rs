@@ -53,7 +53,7 @@ fn asks_for_more(key: &Key, value: &Value) -> bool {
     match value {
         Value::Bool(true) if always => return false,
         Value::Bool(false) if !always => return false,
-        Value::Int(..=0) if matches!(key.name, "secureClientPort" | "observerMasterPort") => return false,
+        Value::Int(..=0) if key.name == "secureClientPort" => return false,
         Value::Text(text) if text.is_empty() => return false,
         _ => {}
     }

@@ -12,8 +12,6 @@ const fn unset(name: &'static str, scope: super::Scope, kind: ValueKind) -> Key 
 }
 
 const MULTI_ADDRESS: &str = "multiple addresses per server are not supported yet";
-const OBSERVER_MASTER: &str =
-    "observers always connect to the leader; connecting through a follower is not supported yet";
 const NO_BLOCKING: &str = "sockets between members are always non-blocking";
 const ALWAYS_NODELAY: &str = "TCP_NODELAY is always set on connections between members";
 const NO_PROCESSORS: &str = "Ringkeeper has no commit processor, and so no threads or batches to tune";
@@ -36,8 +34,7 @@ pub(super) const KEYS: &[Key] = &[
     unset("weight.*", File, ValueKind::Text)
         .about("A voter's weight within its group, as `weight.ID=WEIGHT`; a voter without one has weight 1."),
     unset("observerMasterPort", File, int(i32::MIN as i64, 65_535, "0 or less means not set"))
-        .not_yet(OBSERVER_MASTER)
-        .about("The port on which a follower accepts observers."),
+        .about("The port on which a voter accepts ZooKeeper observers; a follower relays them to the leader."),
     key("quorumListenOnAllIPs", File, ValueKind::Bool, "false")
         .about("Listens for other members on all interfaces instead of only on the address in the server list."),
     key("localSessionsEnabled", File, ValueKind::Bool, "false")
@@ -93,7 +90,7 @@ pub(super) const KEYS: &[Key] = &[
     key("observer.election.DelayMs", Property, natural("ms"), "200")
         .about("The maximum delay before an observer that has lost its leader looks for a new one."),
     key("observerMaster.sizeLimit", Property, int(-1, I32_MAX, "bytes"), "33554432")
-        .not_yet(OBSERVER_MASTER)
+        .never("a follower relays its observers to the leader, and keeps no history for them")
         .about("How much recent history a follower keeps for its observers."),
     key("leaderConnectDelayDuringRetryMs", Property, natural("ms"), "100")
         .about("The maximum backoff between attempts to connect to the leader."),

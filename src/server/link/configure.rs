@@ -1,11 +1,13 @@
 //! Derives the settings of the link role from a member's configuration.
 
+use std::time::Duration;
+
 use config::Membership;
 use net::dns::KnownNames;
 use process::error::RunError;
 use security::certificates::Certificates;
 
-use super::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls};
+use super::{ACCEPTED_MAX, Endpoint, LinkSettings, LinkTls, ObserverMasterSettings};
 
 /// Builds the settings of the link role.
 ///
@@ -29,10 +31,20 @@ pub fn link_settings(membership: &Membership) -> Result<LinkSettings, RunError> 
         tls,
         election: endpoint(me.election_port),
         quorum: endpoint(me.quorum_port),
+        observer_master: None,
         bind_retries: membership.listen.bind_retries,
         keepalive: membership.listen.keep_alive,
         login: membership.login.clone(),
         accepted_max: ACCEPTED_MAX,
         names: KnownNames::default(),
     })
+}
+
+/// Like [`link_settings`], with the observer master port, which only a running server needs.
+pub(crate) fn server_link_settings(membership: &Membership, port: Option<u16>) -> Result<LinkSettings, RunError> {
+    let connect_timeout = Duration::from_millis(membership.election.connect_timeout_ms.into());
+    // Neither a leader nor an observer waits longer for the other.
+    let stall_max = Duration::from_millis(membership.init_limit_ms.max(membership.sync_limit_ms));
+    let observer_master = port.map(|port| ObserverMasterSettings { port, connect_timeout, stall_max });
+    Ok(LinkSettings { observer_master, ..link_settings(membership)? })
 }

@@ -33,7 +33,8 @@ use runtime::sleep;
 use super::counts::{Counts, Slot};
 use super::dial::{DialTarget, dial, with_handshake_timeout};
 use super::login::MemberCredentials;
-use super::messages::{FromLink, Heartbeat, LinkEnds, MemberPort, SocketId, ToLink};
+use super::messages::{FromLink, Heartbeat, LinkEnds, MemberPort, ObserverRoute, SocketId, ToLink};
+use super::observer_master::ObserverMaster;
 use super::peers::Peers;
 use super::ports::Port;
 use super::socket::{READ_GRACE, ReadOutcome, Socket};
@@ -61,6 +62,7 @@ pub struct Links {
     pub(super) stop: Stop,
     pub(super) peers: Rc<Peers>,
     pub(super) counts: Counts,
+    pub(super) observer_master: Option<ObserverMaster>,
     pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
     sockets: RefCell<BTreeMap<SocketId, SocketState>>,
@@ -104,8 +106,10 @@ impl Links {
     pub fn new(settings: LinkSettings, ends: LinkEnds, stop: Stop) -> Links {
         let LinkEnds { from_replica, to_replica, mailbox_room } = ends;
         let pool = Pool::new();
+        let peers = Rc::new(Peers::new(settings.clone(), Rc::clone(&pool)));
         Links {
-            peers: Rc::new(Peers::new(settings.clone(), Rc::clone(&pool))),
+            observer_master: settings.observer_master.map(|settings| ObserverMaster::new(settings, Rc::clone(&peers))),
+            peers,
             counts: Counts::default(),
             ports: RefCell::new(Port::all(&settings)),
             settings,
@@ -228,6 +232,7 @@ impl Links {
                     self.rebind(address);
                     self.forward(message);
                 }
+                ToLink::RouteObservers(route) => self.route_observers(route),
                 ToLink::Tick(pulse, at) => pulse.set(at),
                 ToLink::Heartbeat(heartbeat) => {
                     self.heartbeat.replace(Some(heartbeat.into()));
@@ -390,10 +395,12 @@ impl Links {
     pub(super) fn on_accepted(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
         let Ok(connection) = accepted.bind(&self.pool) else { return };
         let from = connection.peer_addr();
-        let Some(slot) = self.counts.admit(from, self.settings.accepted_max) else { return };
+        let master = self.observer_master_at(member_port);
+        let counts = master.map_or(&self.counts, |master| &master.counts);
+        let Some(slot) = counts.admit(from, self.settings.accepted_max) else { return };
         // A member that has just started may have a new address.
         self.peers.names_outdated.notify();
-        if self.settings.login.is_some() || self.settings.tls.is_some() {
+        if master.is_some() || self.settings.login.is_some() || self.settings.tls.is_some() {
             runtime::spawn(Rc::clone(self).admit(member_port, connection, slot)).detach();
             return;
         }
@@ -524,6 +531,7 @@ impl Links {
     fn end(self: &Rc<Self>) {
         let ids: Vec<SocketId> = self.sockets.borrow().keys().copied().collect();
         ids.into_iter().for_each(|id| self.close(id, true));
+        self.route_observers(ObserverRoute::PortClosed);
         self.ports.borrow_mut().iter_mut().for_each(Port::close);
         self.heartbeat.take();
         self.listening.borrow_mut().clear();

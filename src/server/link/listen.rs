@@ -1,4 +1,4 @@
-//! Listens on the election port and the quorum port.
+//! Listens on the election port, the quorum port and the observer master port.
 //!
 //! Each port has a task that resolves the member's own host name, binds, and accepts connections. After an error it
 //! starts over with backoff, for up to `bind_retries` seconds. An accepted connection resets that time. The first
@@ -28,7 +28,8 @@ use super::Endpoint;
 use super::counts::Slot;
 use super::dial::with_handshake_timeout;
 use super::links::Links;
-use super::messages::{FromLink, MemberPort};
+use super::messages::{FromLink, MemberPort, ObserverRoute};
+use super::observer_master::ObserverMaster;
 use super::ports::Port;
 
 /// The first retry delay, which doubles up to the maximum.
@@ -58,7 +59,36 @@ impl Links {
     /// Spawns a task that listens on each member port.
     pub(super) fn listen(self: &Rc<Self>) {
         let patience = self.settings.bind_retries.map(|retries| PAUSE_MAX * retries);
-        self.ports.borrow_mut().iter_mut().for_each(|port| port.open(self, patience));
+        self.ports
+            .borrow_mut()
+            .iter_mut()
+            .filter(|port| port.shut.is_none())
+            .for_each(|port| port.open(self, patience));
+    }
+
+    /// Sets the route of the observer master port, and opens or closes that port. A failed bind does not stop the server:
+    /// members that share a host also share this port, and observers try every voter.
+    pub(super) fn route_observers(self: &Rc<Self>, route: ObserverRoute) {
+        let Some(master) = &self.observer_master else { return };
+        let mut ports = self.ports.borrow_mut();
+        let find = |wanted| ports.iter().position(|port| port.member_port == wanted);
+        let is_wanted = !matches!(route, ObserverRoute::PortClosed);
+        match (find(MemberPort::ObserverMaster), find(MemberPort::Quorum)) {
+            (Some(open), _) if !is_wanted => ports.remove(open).close(),
+            (None, Some(quorum)) if is_wanted => {
+                let at = Endpoint { host: ports[quorum].at.host.clone(), port: master.settings.port };
+                let mut port = Port { member_port: MemberPort::ObserverMaster, at, shut: None };
+                port.open(self, None);
+                ports.push(port);
+            }
+            _ => {}
+        }
+        master.set_route(route);
+    }
+
+    /// Returns the observer master, if `member_port` is its port.
+    pub(super) fn observer_master_at(&self, member_port: MemberPort) -> Option<&ObserverMaster> {
+        self.observer_master.as_ref().filter(|_| member_port == MemberPort::ObserverMaster)
     }
 
     /// Moves each port whose address has changed. A port that listens on all addresses keeps doing so.
@@ -69,6 +99,7 @@ impl Links {
             let number = match port.member_port {
                 MemberPort::Election => address.election_port,
                 MemberPort::Quorum => address.quorum_port,
+                MemberPort::ObserverMaster => port.at.port,
             };
             let previous = std::mem::replace(&mut port.at, Endpoint { host, port: number });
             if previous != port.at && port.shut.is_some() {
@@ -78,15 +109,18 @@ impl Links {
         }
     }
 
-    /// Runs TLS and authentication on an incoming connection, and hands it to the replica if they succeed.
+    /// Runs TLS and authentication on an incoming connection, and then hands it to the replica or relays it.
     pub(super) async fn admit(self: Rc<Self>, member_port: MemberPort, connection: Connection, slot: Slot) {
         let from = connection.peer_addr();
-        let admitted = with_handshake_timeout(self.peers.admit(member_port, &connection, &self.blocks)).await;
+        let admitted = match self.observer_master_at(member_port) {
+            Some(master) => master.admit(&connection, &self.blocks).await,
+            None => with_handshake_timeout(self.peers.admit(member_port, &connection, &self.blocks)).await.map(Some),
+        };
         if self.is_ended.get() {
             return; // The replica has stopped.
         }
         match admitted {
-            Ok(received) => {
+            Ok(Some(received)) => {
                 let id = self.counts.next_id();
                 self.to_replica.post(FromLink::Accepted { socket: id, member_port, from });
                 let socket = self.start(id, connection, Some(slot));
@@ -95,7 +129,7 @@ impl Links {
             Err(reason) if self.peers.should_log(from, &reason) => {
                 tracing::warn!(%from, "rejected a connection on a member port: {reason}")
             }
-            Err(_) => {}
+            Ok(None) | Err(_) => {}
         }
     }
 }
@@ -105,6 +139,7 @@ fn name(member_port: MemberPort) -> &'static str {
     match member_port {
         MemberPort::Election => "elections",
         MemberPort::Quorum => "the quorum",
+        MemberPort::ObserverMaster => "observers (observerMasterPort)",
     }
 }
 

@@ -61,6 +61,21 @@ pub enum MemberPort {
     Election,
     /// The quorum port: the second field of `server.N`.
     Quorum,
+    /// `observerMasterPort`. The replica treats its connections like those of the quorum port.
+    ObserverMaster,
+}
+
+/// What the link does with an observer that connects to the observer master port.
+#[derive(Clone, Debug)]
+pub enum ObserverRoute {
+    /// This member is not a voter, and does not listen.
+    PortClosed,
+    /// This member has no leader, and closes the connection.
+    Refuse,
+    /// This member leads, so the replica gets the connection.
+    Serve,
+    /// This member follows the leader at this address. Another route comes between those of two terms.
+    Relay(Box<MemberAddress>),
 }
 
 /// The monotonic time of the replica's last tick that has reached the link role. It stands still while either of them
@@ -102,6 +117,8 @@ pub enum ToLink {
     Listen,
     /// Move the member ports to this address. Established connections stay open.
     Rebind(Box<MemberAddress>),
+    /// Set the route of the observer master port. Ignored if that port is not configured.
+    RouteObservers(ObserverRoute),
     /// The replica has run its timers at this monotonic time. The link records that in the pulse.
     Tick(Pulse, Millis),
     /// Replace the heartbeat that is sent during a stall.

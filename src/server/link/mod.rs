@@ -17,6 +17,8 @@
 //! tickets    Kerberos authentication between members
 //! messages   the messages between the replica and this role
 //! ```
+//!
+//! `observer_master` relays the ZooKeeper observers that connect to `observerMasterPort`.
 
 pub mod configure;
 mod counts;
@@ -27,6 +29,7 @@ pub mod links;
 mod listen;
 mod login;
 pub mod messages;
+mod observer_master;
 mod peers;
 mod ports;
 mod socket;
@@ -35,6 +38,7 @@ mod tickets;
 mod tls;
 
 use std::fmt;
+use std::time::Duration;
 
 use config::MemberLogin;
 pub use error::LinkError;
@@ -52,6 +56,8 @@ pub struct LinkSettings {
     pub election: Vec<Endpoint>,
     /// The addresses of the quorum port, to which followers and observers connect.
     pub quorum: Vec<Endpoint>,
+    /// The observer master port. `None` if disabled.
+    pub observer_master: Option<ObserverMasterSettings>,
     /// For how many seconds a failed bind is retried, about once a second (`electionPortBindRetry`). `None` retries
     /// forever.
     pub bind_retries: Option<u32>,
@@ -65,6 +71,17 @@ pub struct LinkSettings {
     pub accepted_max: usize,
     /// The last answers of the resolver, which the link shares with the heartbeat thread.
     pub names: KnownNames,
+}
+
+/// The configuration of the observer master port.
+#[derive(Clone, Copy, Debug)]
+pub struct ObserverMasterSettings {
+    /// The port, on the host of the quorum port.
+    port: u16,
+    /// The timeout for connecting to the leader.
+    connect_timeout: Duration,
+    /// How long a relay waits for a peer that does not read.
+    stall_max: Duration,
 }
 
 /// An address on which this member listens.

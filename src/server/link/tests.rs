@@ -2,6 +2,7 @@
 
 mod dialling;
 mod flushing;
+mod observer_master;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{Read, Write};
@@ -48,6 +49,7 @@ fn loopback() -> LinkSettings {
         tls: None,
         election: here.clone(),
         quorum: here,
+        observer_master: None,
         bind_retries: Some(0),
         keepalive: true,
         login: None,

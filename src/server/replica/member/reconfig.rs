@@ -22,9 +22,10 @@ use proto::record::ReconfigRequest;
 use tree::code::Code;
 use zab::change::{ChangeError, MembershipChange};
 use zab::config::EnsembleConfig;
+use zab::outbox::ServingState;
 
 use super::Member;
-use crate::link::messages::ToLink;
+use crate::link::messages::{ObserverRoute, ToLink};
 use crate::mailbox::messages::ToLog;
 use crate::replica::log_port::LogPort;
 
@@ -95,6 +96,7 @@ impl Member {
             (self.config, self.config_text) = (Arc::clone(committed), committed.to_text().into());
             self.send_hosts_to_link();
             self.rebind_if_moved();
+            self.route_observers();
             self.config_changed.notify();
         }
     }
@@ -110,6 +112,20 @@ impl Member {
         let addresses = self.config.members().values().flat_map(|member| &member.addresses);
         let hosts = addresses.map(|address| address.host.clone()).collect();
         self.link().post(ToLink::Hosts(hosts));
+    }
+
+    /// Sends the link role the route of the observer master port, which depends on the member list and the leader.
+    pub(super) fn route_observers(&self) {
+        let route = match self.standing {
+            _ if self.config.member(self.me()).is_none_or(|own| own.is_observer) => ObserverRoute::PortClosed,
+            ServingState::Idle | ServingState::HandingOver => ObserverRoute::Refuse,
+            ServingState::Leading { .. } => ObserverRoute::Serve,
+            ServingState::Learning { leader, .. } => {
+                let address = self.config.member(leader).and_then(|leader| leader.addresses.first());
+                address.map_or(ObserverRoute::Refuse, |address| ObserverRoute::Relay(Box::new(address.clone())))
+            }
+        };
+        self.link().post(ToLink::RouteObservers(route));
     }
 
     /// Logs a configuration change.

@@ -1,0 +1,158 @@
+//! The observer master port (`observerMasterPort`). A ZooKeeper observer with that setting connects to no quorum port.
+//!
+//! A leader serves such an observer as on its quorum port. A follower opens a connection to its leader for each observer,
+//! and copies the bytes. The leader therefore still has one link per observer, which session ownership depends on.
+//!
+//! Invariant: the leader receives nothing from a peer that has not passed the TLS and SASL checks of the quorum port, or
+//! whose first packet is not OBSERVERINFO. A relay holds one piece per direction, and ends when this member leaves the leader.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_lite::future;
+use net::buffer::Blocks;
+use net::conn::{Connection, ConnectionOptions};
+use proto::quorum::kind;
+use runtime::notify::Notify;
+use runtime::sleep;
+use zab::config::MemberAddress;
+
+use super::counts::Counts;
+use super::dial::{DialTarget, dial, with_handshake_timeout};
+use super::messages::{MemberPort, ObserverRoute};
+use super::peers::Peers;
+use super::{LinkError, ObserverMasterSettings};
+
+/// The maximum size of one read.
+const PIECE_LEN_MAX: usize = 64 << 10;
+
+/// The connections of the observer master port.
+pub(super) struct ObserverMaster {
+    pub(super) settings: ObserverMasterSettings,
+    /// Limited separately, so that connections to this port cannot keep followers from the quorum port.
+    pub(super) counts: Counts,
+    peers: Rc<Peers>,
+    route: RefCell<ObserverRoute>,
+    /// Each is notified to end one relay.
+    hangups: RefCell<Vec<Weak<Notify>>>,
+}
+
+impl ObserverMaster {
+    pub(super) fn new(settings: ObserverMasterSettings, peers: Rc<Peers>) -> ObserverMaster {
+        let route = RefCell::new(ObserverRoute::PortClosed);
+        ObserverMaster { settings, counts: Counts::default(), peers, route, hangups: RefCell::default() }
+    }
+
+    /// Sets the route of new connections, and ends the relays unless this member still follows.
+    pub(super) fn set_route(&self, route: ObserverRoute) {
+        if !matches!(route, ObserverRoute::Relay(_)) {
+            self.hangups.take().iter().filter_map(Weak::upgrade).for_each(|hangup| hangup.notify());
+        }
+        self.route.replace(route);
+    }
+
+    /// Authenticates an incoming connection. If this member leads, returns the bytes that have arrived for the replica.
+    /// Otherwise returns `None` when the connection must be closed, which on a follower is after its relay has ended.
+    pub(super) async fn admit(&self, observer: &Connection, blocks: &Blocks) -> Result<Option<Bytes>, LinkError> {
+        let Some(received) = with_handshake_timeout(self.identify(observer, blocks)).await? else { return Ok(None) };
+        let route = self.route.borrow().clone();
+        match route {
+            ObserverRoute::PortClosed | ObserverRoute::Refuse => Ok(None),
+            ObserverRoute::Serve => Ok(Some(received)),
+            ObserverRoute::Relay(leader) => {
+                let hangup = self.new_hangup();
+                let hung_up = async {
+                    hangup.wait().await;
+                    Ok(())
+                };
+                future::or(hung_up, self.relay(observer, received, &leader, blocks)).await.map(|()| None)
+            }
+        }
+    }
+
+    /// Returns the start of an observer's first packet, or `None` if the peer closes first, as a TCP health check does.
+    async fn identify(&self, observer: &Connection, blocks: &Blocks) -> Result<Option<Bytes>, LinkError> {
+        const EXPECTED: [u8; 4] = kind::OBSERVER_INFO.to_be_bytes();
+        let mut received = BytesMut::from(self.peers.admit(MemberPort::Quorum, observer, blocks).await?);
+        while received.len() < EXPECTED.len() {
+            match observer.receive_bytes(blocks, PIECE_LEN_MAX).await? {
+                piece if piece.is_empty() => return Ok(None),
+                piece => received.extend_from_slice(&piece),
+            }
+        }
+        match received.starts_with(&EXPECTED) {
+            true => Ok(Some(received.freeze())),
+            false => Err("observerMasterPort accepts only observers: check the peer's port, sslQuorum and \
+                          quorum.auth settings"
+                .into()),
+        }
+    }
+
+    fn new_hangup(&self) -> Rc<Notify> {
+        let (hangup, mut hangups) = (Rc::default(), self.hangups.borrow_mut());
+        hangups.retain(|other| other.strong_count() > 0);
+        hangups.push(Rc::downgrade(&hangup));
+        hangup
+    }
+
+    /// Connects to the leader, and copies bytes until either connection ends.
+    async fn relay(
+        &self,
+        observer: &Connection,
+        from_observer: Bytes,
+        address: &MemberAddress,
+        blocks: &Blocks,
+    ) -> Result<(), LinkError> {
+        let (leader, from_leader) = self.connect(address, blocks).await.map_err(|reason| {
+            format!("cannot relay an observer to the leader at {}:{}: {reason}", address.host, address.quorum_port)
+        })?;
+        let from = observer.peer_addr();
+        tracing::info!(%from, leader = %leader.peer_addr(), "relaying an observer to the leader");
+        let stall_max = self.settings.stall_max;
+        let to_leader = copy(observer, &leader, from_observer, blocks, stall_max);
+        let to_observer = copy(&leader, observer, from_leader, blocks, stall_max);
+        let reason = future::or(to_leader, to_observer).await.err().unwrap_or(LinkError::Closed);
+        tracing::info!(%from, "stopped relaying an observer: {reason}");
+        Ok(())
+    }
+
+    /// Connects to the leader with this member's credentials. Also returns the bytes that have arrived after the login.
+    async fn connect(&self, leader: &MemberAddress, blocks: &Blocks) -> Result<(Connection, Bytes), LinkError> {
+        let (peers, timeout) = (&self.peers, self.settings.connect_timeout);
+        let credentials = peers.credentials(&leader.host).await?;
+        let target = DialTarget { host: leader.host.clone(), port: leader.quorum_port, timeout };
+        let options = ConnectionOptions { keepalive: peers.settings.keepalive };
+        let connection = dial(&target, &peers.names, options, &peers.pool).await?;
+        with_handshake_timeout(peers.secure_dialled(&connection, &leader.host)).await?;
+        let received = match credentials {
+            Some(credentials) => with_handshake_timeout(peers.log_in(&connection, blocks, credentials)).await?,
+            None => Bytes::new(),
+        };
+        Ok((connection, received))
+    }
+}
+
+/// Sends `piece` and then the rest of `from`. It reads the next piece only when the previous one is sent.
+async fn copy(
+    from: &Connection,
+    to: &Connection,
+    mut piece: Bytes,
+    blocks: &Blocks,
+    stall_max: Duration,
+) -> Result<(), LinkError> {
+    loop {
+        to.outbox().raw_shared(piece);
+        // While this waits, it cannot notice that `from` has closed.
+        let stalled = async {
+            sleep(stall_max).await;
+            Err(format!("{} has stopped reading", to.peer_addr()).into())
+        };
+        future::or(async { to.flush().await.map_err(LinkError::from) }, stalled).await?;
+        piece = from.receive_bytes(blocks, PIECE_LEN_MAX).await?;
+        if piece.is_empty() {
+            return Ok(());
+        }
+    }
+}

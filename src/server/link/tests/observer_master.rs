@@ -1,0 +1,145 @@
+//! Tests of the observer master port. Three links act as the observer, the follower and the leader.
+
+use proto::quorum::kind;
+use zab::config::MemberAddress;
+
+use super::*;
+use crate::link::ObserverMasterSettings;
+use crate::link::messages::ObserverRoute;
+
+const HELLO: &[u8] = &kind::OBSERVER_INFO.to_be_bytes();
+
+fn settings(port: u16, stall_max: Duration) -> LinkSettings {
+    let observer_master = Some(ObserverMasterSettings { port, connect_timeout: TIMEOUT, stall_max });
+    LinkSettings { observer_master, ..loopback() }
+}
+
+/// Returns settings with which no test reaches the stall limit.
+fn patient() -> LinkSettings {
+    settings(0, TIMEOUT * 10)
+}
+
+async fn voter(settings: LinkSettings, route: ObserverRoute) -> Member {
+    let member = Member::of(settings);
+    member.command([ToLink::RouteObservers(route)]);
+    member.until(|links| links.listening().len() == 3).await;
+    member
+}
+
+fn relay_to(leader: &Member) -> ObserverRoute {
+    let quorum_port = leader.address(MemberPort::Quorum).port();
+    ObserverRoute::Relay(Box::new(MemberAddress { host: "127.0.0.1".into(), quorum_port, election_port: 1 }))
+}
+
+async fn connect(voter: &Member, first: &[u8]) -> (Member, SocketId) {
+    let mut observer = Member::listening().await;
+    let socket = observer.dial(1, voter.address(MemberPort::ObserverMaster));
+    observer.expect_opened(socket).await;
+    observer.send(socket, first.to_vec());
+    (observer, socket)
+}
+
+async fn expect_observer(leader: &mut Member) -> SocketId {
+    let socket = leader.expect_accepted().await;
+    assert_eq!(leader.expect_bytes(socket, HELLO.len()).await, HELLO);
+    socket
+}
+
+async fn expect_refused(voter: &Member, first: &[u8]) {
+    let (mut observer, socket) = connect(voter, first).await;
+    observer.expect_closed(socket).await;
+}
+
+#[test]
+fn a_leader_serves_an_observer_whose_first_packet_arrives_in_parts() {
+    run(|| async {
+        let mut leader = voter(patient(), ObserverRoute::Serve).await;
+        let (observer, socket) = connect(&leader, &HELLO[..3]).await;
+        leader.expect_nothing().await;
+        observer.send(socket, &HELLO[3..]);
+        expect_observer(&mut leader).await;
+    });
+}
+
+#[test]
+fn a_follower_relays_both_directions_until_any_party_leaves() {
+    run(|| async {
+        for leaving in ["observer", "leader", "term", "follower"] {
+            let mut leader = Member::listening().await;
+            let follower = voter(patient(), relay_to(&leader)).await;
+            let (mut observer, dialled) = connect(&follower, HELLO).await;
+            let accepted = expect_observer(&mut leader).await;
+            // A reconfiguration repeats the route.
+            follower.command([ToLink::RouteObservers(relay_to(&leader))]);
+            let [(_, up), (_, down)] = [3, 5].map(|seed| pieces(seed, 1 << 20));
+            observer.send(dialled, up.clone());
+            leader.send(accepted, down.clone());
+            assert!(leader.expect_bytes(accepted, up.len()).await == up);
+            assert!(observer.expect_bytes(dialled, down.len()).await == down);
+            match leaving {
+                "observer" => observer.command([ToLink::End]),
+                "leader" => leader.command([ToLink::End]),
+                "term" => follower.command([ToLink::RouteObservers(ObserverRoute::Refuse)]),
+                _ => follower.command([ToLink::End]),
+            }
+            for (name, member, socket) in [("observer", &mut observer, dialled), ("leader", &mut leader, accepted)] {
+                if name != leaving {
+                    member.expect_closed(socket).await;
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_relay_does_not_buffer_for_an_observer_that_stops_reading() {
+    run(|| async {
+        let mut leader = Member::listening().await;
+        let follower = voter(settings(0, SILENCE), relay_to(&leader)).await;
+        let _observer = connect(&follower, HELLO).await;
+        let socket = expect_observer(&mut leader).await;
+        leader.send(socket, vec![0; FLOOD_BYTES * 2]);
+        let heard = leader.recv().await;
+        assert!(matches!(heard, FromLink::Closed { .. }), "{heard:?}");
+    });
+}
+
+#[test]
+fn only_an_authenticated_observer_of_a_serving_voter_reaches_the_leader() {
+    run(|| async {
+        let mut leader = voter(patient(), ObserverRoute::Serve).await;
+        for member in [&leader, &voter(patient(), relay_to(&leader)).await] {
+            expect_refused(member, &kind::FOLLOWER_INFO.to_be_bytes()).await;
+        }
+        expect_refused(&voter(patient(), ObserverRoute::Refuse).await, HELLO).await;
+        let login = Some(MemberLogin { own: None, others: MemberVerifier::Users(BTreeMap::new()), is_required: true });
+        expect_refused(&voter(LinkSettings { login, ..patient() }, relay_to(&leader)).await, &HELLO.repeat(4)).await;
+        leader.expect_nothing().await;
+    });
+}
+
+#[test]
+fn relays_are_limited_separately_from_the_quorum_port() {
+    run(|| async {
+        let mut leader = Member::listening().await;
+        let mut follower = voter(LinkSettings { accepted_max: 1, ..patient() }, relay_to(&leader)).await;
+        let _observer = connect(&follower, HELLO).await;
+        expect_observer(&mut leader).await;
+        expect_refused(&follower, HELLO).await;
+        let _learner = TcpStream::connect(follower.address(MemberPort::Quorum)).unwrap();
+        follower.expect_accepted().await;
+    });
+}
+
+#[test]
+fn a_voter_waits_for_the_port_until_its_owner_stops_voting() {
+    run(|| async {
+        let owner = voter(patient(), ObserverRoute::Refuse).await;
+        let mut other = Member::of(settings(owner.address(MemberPort::ObserverMaster).port(), TIMEOUT));
+        other.command([ToLink::RouteObservers(ObserverRoute::Refuse)]);
+        other.expect_nothing().await;
+        owner.command([ToLink::RouteObservers(ObserverRoute::PortClosed)]);
+        other.until(|links| links.listening().len() == 3).await;
+        assert!(other.stop.reason().is_none());
+    });
+}
