@@ -166,6 +166,13 @@ pub enum Fault {
         /// The node.
         node: NodeId,
     },
+    /// A server has an outdated address for another node, so its new connections to that node get no answer.
+    StaleDns {
+        /// The node that connects.
+        node: NodeId,
+        /// The node whose address is outdated.
+        target: NodeId,
+    },
     /// A member finds its tree corrupt in memory, if it writes a snapshot or synchronizes a learner during the fault.
     CorruptTree {
         /// The node.
@@ -316,6 +323,7 @@ impl fmt::Display for Fault {
             Self::Stall { node, role } => write!(f, "n{node}: the {role} thread is stalled"),
             Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
             Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
+            Self::StaleDns { node, target } => write!(f, "n{node}: the address of n{target} is stale"),
             Self::CorruptTree { node } => write!(f, "n{node}: a snapshot finds the tree corrupt"),
             Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),
             Self::Disaster { remedy, .. } => write!(f, "disaster, and then {remedy:?}"),

@@ -45,6 +45,8 @@ pub enum CloseCause {
 /// is small to match the small values here, so that a history sent from disk needs several windows and is acknowledged
 /// while it is still being sent.
 pub const WINDOW: usize = 4 * 1024;
+/// A connection attempt to this port gets no answer, like one to an address that no machine has.
+pub const UNANSWERED_PORT: u16 = 0;
 /// The bandwidth of a link in bytes per microsecond (10 Gbit/s).
 const BANDWIDTH: u64 = 1250;
 /// The minimum retransmission delay. The maximum is three times this.
@@ -348,7 +350,7 @@ impl Streams {
             return;
         }
         let (port, [from, to]) = (entry.port, self.nodes_from(conn, Side::Dialer));
-        if network.is_cut(from, to) || self.hosts[to].is_off {
+        if network.is_cut(from, to) || self.hosts[to].is_off || port == UNANSWERED_PORT {
             let delay = self.resend_delay();
             self.outcome.later.push((delay, StreamEvent::Syn(conn)));
             return;

@@ -5,6 +5,8 @@
 
 pub mod libraries;
 
+use std::fs;
+
 use support::ensemble::{Ensemble, Mode, Settings};
 use support::server::Kind;
 
@@ -97,6 +99,21 @@ fn clients_of_a_follower_that_votes_go_through_twenty_leader_kills() {
 fn clients_stay_connected_when_their_member_becomes_the_leader() {
     let mut ensemble = start(&vec![under_test(); 3], 0);
     kill_leaders_until(&mut ensemble, 2, |elections| elections.iter().any(|(_, new)| *new == 2));
+}
+
+#[test]
+fn clients_stay_connected_when_a_reloaded_priority_moves_leadership() {
+    let ensemble = start(&vec![under_test(); 3], 0);
+    let leader = ensemble.wait_for_agreement();
+    let (preferred, programs) = ((leader + 1) % 3, Programs::compile());
+    let mut clients = Libraries::start(&programs, &ensemble, ensemble.address(leader));
+    let path = ensemble.member(preferred).config_path();
+    fs::write(&path, fs::read_to_string(&path).unwrap() + "\nringkeeper.leaderPriority=2\n").unwrap();
+    ensemble.member(preferred).send_signal("HUP");
+    ensemble.wait_for("the preferred leader", |ensemble| (ensemble.leader() == Some(preferred)).then_some(()));
+    let marker = clients.write_marker(&ensemble, preferred);
+    clients.expect_progress(&ensemble, &marker);
+    clients.finish(&ensemble);
 }
 
 #[test]

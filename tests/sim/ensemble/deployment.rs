@@ -11,6 +11,7 @@ use server::replica::member::ROLL_OVER_AT;
 use support::random::Random;
 use tuning::{Plan, PlanOptions};
 use zab::config::EnsembleConfig;
+use zab::settings::ZabLimits;
 
 use super::CLIENT_PORT;
 use crate::network::NodeId;
@@ -53,6 +54,8 @@ pub struct Deployment {
     pub layout: &'static str,
     /// The lines of `zoo.cfg`, and properties in the form `-Dkey=value`. A later line overrides an earlier one.
     pub settings: Vec<String>,
+    /// The `ringkeeper.leaderPriority` of each server. Those without an entry have the default.
+    pub priorities: Vec<u8>,
     /// `jute.maxbuffer`.
     pub request_len_max: usize,
     /// The size of a log segment in KiB. It is below what `zoo.cfg` allows.
@@ -91,6 +94,7 @@ impl Deployment {
             // Even short logs are read in several parts.
             log_part_bytes: segment_kib as usize * 1024 / 64,
             election_settle_ms: 50 + random.below(100) as i64,
+            priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: 0,
             load_threads: LoadThreads::One,
             // At most, a slice has two units of work, or one child of a listing.
@@ -101,6 +105,7 @@ impl Deployment {
             is_standalone: false,
             layout,
             settings,
+            priorities: Vec::new(),
             request_len_max: 12 << 10,
             segment_kib,
             data_limit_bytes: 0,
@@ -122,6 +127,7 @@ impl Deployment {
         let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n", data_dir.display());
         text += "jute.maxbuffer.extrasize=1048576\nringkeeper.connectionMemoryMb=64\n";
         text += &format!("standaloneEnabled={}\n", self.is_standalone);
+        text.extend(self.priorities.get(node).map(|priority| format!("ringkeeper.leaderPriority={priority}\n")));
         let list = members.to_text();
         let lines = list.lines().filter(|line| !line.starts_with("version=") && !self.is_standalone);
         let (properties, own): (Vec<_>, Vec<_>) =

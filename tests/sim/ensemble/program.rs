@@ -17,7 +17,7 @@ use super::{Process, Report, Setup, log_capture};
 use crate::faults::Fault;
 use crate::network::NodeId;
 use crate::schedule::Micros;
-use crate::stream::StreamId;
+use crate::stream::{StreamId, UNANSWERED_PORT};
 use crate::world::{Context, Event};
 
 /// Sees what a program does on the network.
@@ -40,6 +40,8 @@ pub struct Program {
     timer: Option<Micros>,
     streams: BTreeMap<SocketId, StreamId>,
     sockets: BTreeMap<StreamId, SocketId>,
+    /// For each node, the number of faults that make its address stale.
+    stale: BTreeMap<NodeId, i32>,
 }
 
 impl Program {
@@ -54,7 +56,7 @@ impl Program {
         let why = Rc::clone(&exit);
         machine.start_executor("main", Box::pin(async move { drop(why.replace(Some(main.await))) }));
         let (threads, (streams, sockets)) = (Threads::new(setup.preemption_percent), Default::default());
-        Program { machine, threads, exit, timer: None, streams, sockets }
+        Program { machine, threads, exit, timer: None, streams, sockets, stale: BTreeMap::new() }
     }
 
     /// Returns the machine.
@@ -67,6 +69,7 @@ impl Program {
         match fault {
             Fault::Stall { role, .. } => self.threads.set_stalled(role, begins),
             Fault::NoDns { .. } => self.machine.dns_faults.update(|count| count + if begins { 1 } else { -1 }),
+            Fault::StaleDns { target, .. } => *self.stale.entry(*target).or_default() += if begins { 1 } else { -1 },
             _ => {}
         }
         context.timer(0, Micros::MAX);
@@ -130,7 +133,8 @@ impl Program {
             SocketOp::Listen(port, true) => context.listen(port),
             SocketOp::Listen(port, false) => context.stop_listening(port),
             SocketOp::Dial(socket, node, port, timeout) => {
-                let stream = context.dial(node, port, timeout);
+                let is_stale = self.stale.get(&node).is_some_and(|faults| *faults > 0);
+                let stream = context.dial(node, if is_stale { UNANSWERED_PORT } else { port }, timeout);
                 self.streams.insert(socket, stream);
                 self.sockets.insert(stream, socket);
                 tap.on_dial(stream, node, port);

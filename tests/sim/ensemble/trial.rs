@@ -298,8 +298,8 @@ impl Trial for StaleListTrial {
 }
 
 impl EnsembleTrial {
-    /// Switches on the operator's requests, local sessions, read-only mode, tight races and limits, each in
-    /// some runs.
+    /// Switches on the operator's requests, local sessions, read-only mode, tight races, limits and leader priorities,
+    /// each in some runs.
     fn draw_features(&self, random: &mut Random, setup: &mut Setup, nodes: usize) {
         if random.chance(33) && !matches!(self.profile, Profile::Wipes | Profile::Rolling) {
             // Authorization of the operator's requests is not under test.
@@ -325,6 +325,10 @@ impl EnsembleTrial {
             setup.deployment.set("maxClientCnxns=1");
         } else if random.chance(10) {
             setup.deployment.set(&format!("maxCnxns={}", nodes - setup.servers));
+        }
+        if random.chance(50) && !setup.deployment.is_standalone {
+            setup.deployment.priorities = (0..setup.servers).map(|_| random.pick(&[0, 1, 1, 2, 100])).collect();
+            setup.deployment.limits.priority_wait_ms = random.pick(&[50, 300, 1000]);
         }
         if random.chance(20) {
             setup.deployment.data_limit_bytes = random.pick(&[2_000, 4_000, 20_000]);

@@ -151,6 +151,10 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
         Kind::Pause => Fault::Pause { node: anyone },
         Kind::Stall => Fault::Stall { node: server, role: random.pick(&THREADS) },
         Kind::Stop => Fault::Stop { node: server },
+        Kind::NoDns if random.chance(50) => {
+            let (node, target) = pair(random, shape.servers);
+            Fault::StaleDns { node, target }
+        }
         Kind::NoDns => Fault::NoDns { node: server },
         Kind::OneWay => {
             let (from, to) = sets(random, shape.nodes);

@@ -42,6 +42,8 @@ pub type Session = support::client::Session<SimStream>;
 pub struct Settings<'a> {
     /// Lines for every `zoo.cfg`.
     pub lines: &'a [&'a str],
+    /// The leader priority of each server.
+    pub priorities: &'a [u8],
     /// The layout, unless the seed chooses it.
     pub layout: Option<&'static str>,
     /// The number of servers after the voters that observe.
@@ -344,6 +346,7 @@ fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
     let mut deployment = Deployment::draw(random);
     deployment.settings = BASE_LINES.iter().chain(settings.lines).map(|line| (*line).to_owned()).collect();
     deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
+    deployment.priorities = settings.priorities.to_vec();
     deployment.layout = settings.layout.unwrap_or(deployment.layout);
     (deployment.segment_kib, deployment.limits.result_buffer_bytes_max) = (64, usize::MAX);
     if let Some(len) = settings.request_len_max {

@@ -21,9 +21,11 @@ mod lost_majority;
 mod member_lists;
 mod modes;
 mod overload;
+mod priority;
 mod reaping;
 mod scrubbing;
 mod sessions;
+mod unreachable;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -44,7 +44,10 @@ impl<N: Node> World<N> {
         match fault {
             Fault::Crash { node, when, .. } => self.plan_crash(index, node, when),
             Fault::Pause { node } => self.machines[node].paused += 1,
-            Fault::Stall { node, .. } | Fault::NoDns { node } | Fault::CorruptTree { node } => {
+            Fault::Stall { node, .. }
+            | Fault::NoDns { node }
+            | Fault::StaleDns { node, .. }
+            | Fault::CorruptTree { node } => {
                 self.tell_process(node, &fault, true);
                 self.machines[node].faults.push(fault);
             }
@@ -86,7 +89,10 @@ impl<N: Node> World<N> {
         match fault {
             Fault::Crash { node, .. } => self.crash_ends(index, node),
             Fault::Pause { node } => self.pause_ends(node),
-            Fault::Stall { node, .. } | Fault::NoDns { node } | Fault::CorruptTree { node } => {
+            Fault::Stall { node, .. }
+            | Fault::NoDns { node }
+            | Fault::StaleDns { node, .. }
+            | Fault::CorruptTree { node } => {
                 let faults = &mut self.machines[node].faults;
                 faults.remove(faults.iter().position(|active| *active == fault).expect("the fault has begun"));
                 self.tell_process(node, &fault, false);

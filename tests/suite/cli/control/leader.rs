@@ -7,11 +7,12 @@ use std::thread;
 
 use support::client::Session;
 use support::ensemble::Ensemble;
+use support::four_letter::ask;
 use support::proxy::Proxy;
 use support::server;
 use support::transcript::Transcript;
 
-use super::{BINARY, anonymous, assert_fails, operate, settings, three, transfer};
+use super::{BINARY, anonymous, assert_fails, json, operate, settings, three, transfer};
 use crate::commands::ringkeeper;
 use crate::{start, under_test};
 
@@ -97,6 +98,33 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     assert_fails(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
     let standalone = start(server::Settings::new().property("zookeeper.skipACL", "yes"));
     assert_fails(&anonymous(standalone.address(), "transfer-leader"), "the server is standalone");
+}
+
+#[test]
+fn priorities_are_shown_and_decide_transfers_and_drains() {
+    let settings = settings().line("4lw.commands.whitelist", "srvr,mntr").admin_port();
+    let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
+    for (index, priority) in [10, 0, 20].into_iter().enumerate() {
+        ensemble.change_settings(index, |own| own.line("ringkeeper.leaderPriority", priority));
+        ensemble.spawn(index);
+    }
+    transfer(&ensemble, 1, 2);
+    ensemble.wait_for_agreement();
+    let (via, all) = (ensemble.address(1), [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(","));
+    let table = anonymous(&all, "status --all").expect_success("status").stdout;
+    let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().last()).collect();
+    assert_eq!(column, ["priority", "10", "0", "20"]);
+    assert_eq!(json(&anonymous(via, "status --json"))["leader_priority"], 0);
+
+    let refused = operate(&ensemble, via, "transfer-leader");
+    for part in ["member 1 would hand over to member 3", "`ringkeeper drain`", "ringkeeper.leaderPriority"] {
+        assert_fails(&refused, part);
+    }
+    ringkeeper(&["drain", "--force", &ensemble.admin_address(2).to_string()], None).expect_success("drain");
+    let report = "zk_member_3_leader_priority\t-1\n";
+    ensemble.wait_for(report, |_| ask(ensemble.address(0), "mntr").ok().filter(|text| text.contains(report)));
+    ensemble.wait_for_agreement();
+    assert_fails(&operate(&ensemble, via, "transfer-leader --to 2"), "member 2 would hand over to member 1");
 }
 
 #[test]

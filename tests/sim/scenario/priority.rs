@@ -1,0 +1,70 @@
+//! Leader priority keeps the leader near its clients.
+
+use super::ensemble::{Settings, SimEnsemble};
+use super::{SEEDS, Seed, for_seeds};
+use sim::faults::Fault;
+use sim::network::NodeId;
+use sim::schedule::{MILLI, SECOND};
+
+/// The tie-breaker. It has the highest id, so it wins every tie.
+const FAR: NodeId = 2;
+const HANDOVERS: &str = "zk_priority_handover_count";
+
+/// Starts two near members, and one with priority 0 at a round trip of 40 ms. The first leader is a near one.
+fn with_tie_breaker(seed: Seed) -> SimEnsemble {
+    let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { priorities: &[1, 1, 0], ..Settings::default() });
+    for (from, to) in [(0, FAR), (FAR, 0), (1, FAR), (FAR, 1)] {
+        ensemble.inject(Fault::SlowLink { from, to, extra_us: 20 * MILLI });
+    }
+    ensemble.restart(&[0, 1]);
+    ensemble.restart(&[FAR]);
+    ensemble
+}
+
+#[test]
+fn a_planned_restart_never_makes_the_far_member_the_leader() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = with_tie_breaker(seed);
+        for _ in 0..4 {
+            let leader = ensemble.wait_for_agreement();
+            ensemble.terminate(leader);
+            assert_eq!(ensemble.wait_for_agreement(), 1 - leader);
+            ensemble.restart(&[leader]);
+        }
+    });
+}
+
+#[test]
+fn a_near_member_leads_within_15_s_of_a_kill_and_clients_stay_connected() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = with_tie_breaker(seed);
+        let near = 1 - ensemble.wait_for_agreement();
+        let mut sessions = [near, FAR].map(|node| ensemble.session(node));
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[1 - near]);
+        let took = ensemble.wait_for("near leader", |servers| servers[near].leads);
+        assert!((10 * SECOND..15 * SECOND).contains(&took), "{took} µs");
+        for (session, path) in sessions.iter_mut().zip(["/near", "/far"]) {
+            session.create(path, b"", 0).expect("the connection stays open");
+        }
+        assert_eq!([HANDOVERS, "zk_leader_priority"].map(|name| ensemble.metric(FAR, name)), [1, 0]);
+        assert_eq!(ensemble.metric(near, "zk_member_3_leader_priority"), 0);
+    });
+}
+
+#[test]
+fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
+    for_seeds(1, |seed| {
+        let settings = Settings { priorities: &[2, 1, 1], layout: Some("single"), ..Settings::default() };
+        let mut ensemble = SimEnsemble::start(seed, 3, settings);
+        for _ in 0..30 {
+            ensemble.run_for(20 * SECOND);
+            ensemble.kill(&[0]);
+            ensemble.spawn(&[0]);
+        }
+        ensemble.wait_for("preferred leader", |servers| servers[0].leads);
+        ensemble.run_for(SECOND);
+        let handovers = ensemble.metric(1, HANDOVERS) + ensemble.metric(2, HANDOVERS);
+        assert!((2..=8).contains(&handovers), "{handovers} handovers");
+    });
+}
