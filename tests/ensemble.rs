@@ -48,6 +48,7 @@ pub struct Settings {
     hosts: Vec<Arc<Host>>,
     drivers: Vec<Driver>,
     has_admin_port: bool,
+    has_own_addresses: bool,
 }
 
 impl Settings {
@@ -112,6 +113,13 @@ impl Settings {
         self.each(server::Settings::proxy_protocol_port)
     }
 
+    /// Sets `observerMasterPort`. All members use the same number, so member `i` gets the address `127.0.0.(i + 1)`.
+    #[must_use]
+    pub fn observer_master_port(mut self, port: u16) -> Self {
+        self.has_own_addresses = true;
+        self.line("observerMasterPort", port)
+    }
+
     /// Makes the last `count` members observers.
     #[must_use]
     pub fn observers(mut self, count: usize) -> Self {
@@ -168,6 +176,10 @@ impl Ensemble {
         for index in 0..kinds.len() {
             let (quorum, election) = match settings.hosts.get(index) {
                 Some(host) => (host.at(HOST_PORTS.0), host.at(HOST_PORTS.1)),
+                None if settings.has_own_addresses => {
+                    let host = [127, 0, 0, u8::try_from(index + 1).expect("an ensemble is small")];
+                    ((host, free_address().port()).into(), free_address())
+                }
                 None => (free_address(), free_address()),
             };
             let role = if is_observer(index) { ":observer" } else { "" };

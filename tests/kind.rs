@@ -33,8 +33,10 @@ pub enum Kind {
     Ringkeeper(PathBuf),
     /// ZooKeeper 3.9.5, from the jars that `tests/setup` downloaded.
     ZooKeeper395,
-    /// ZooKeeper 3.8.0 from Debian 12, the oldest version that Ringkeeper can share an ensemble with.
+    /// ZooKeeper 3.8.0 from Debian 12.
     ZooKeeper380,
+    /// ZooKeeper 3.6.3, the oldest version that Ringkeeper can share an ensemble with.
+    ZooKeeper363,
 }
 
 impl Kind {
@@ -51,7 +53,10 @@ impl Kind {
             }
             "zookeeper395" => Ok(Self::ZooKeeper395),
             "zookeeper380" => Ok(Self::ZooKeeper380),
-            other => Err(format!("unknown server kind {other:?}: expected ringkeeper, zookeeper395 or zookeeper380")),
+            "zookeeper363" => Ok(Self::ZooKeeper363),
+            other => Err(format!(
+                "unknown server kind {other:?}: expected ringkeeper, zookeeper395, zookeeper380 or zookeeper363"
+            )),
         }
     }
 
@@ -83,6 +88,7 @@ impl Kind {
             }
             Self::ZooKeeper395 => "jars",
             Self::ZooKeeper380 => "jars-3.8.0",
+            Self::ZooKeeper363 => "jars-3.6.3",
         };
         let mut command = peers::java_of(ZOOKEEPER_HEAP_MIB, &peers::server_class_path(jars, is_logged));
         command.args(peers::class_archive_option(jars, is_logged));
@@ -100,6 +106,7 @@ impl fmt::Display for Kind {
             Self::Ringkeeper(_) => "ringkeeper",
             Self::ZooKeeper395 => "zookeeper395",
             Self::ZooKeeper380 => "zookeeper380",
+            Self::ZooKeeper363 => "zookeeper363",
         })
     }
 }

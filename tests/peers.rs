@@ -64,8 +64,8 @@ pub fn class_archive_option(jars: &str, is_logged: bool) -> Option<String> {
 }
 
 fn server_folders(jars: &str, is_logged: bool) -> Vec<&str> {
-    // Debian's logging library works with both versions. It must come first, because the jars of 3.9.5 have a newer API
-    // without a backend. The jars of 3.8.0 have neither.
+    // Debian's logging library works with all versions. It must come first, because the jars of 3.9.5 have a newer API
+    // without a backend. The older jars have neither.
     let log = (is_logged || jars != "jars").then_some("jars-log");
     // The AdminServer of 3.9.5 needs Jetty.
     let admin = (jars == "jars").then_some("jars-jetty");

@@ -39,6 +39,8 @@ pub struct Run {
     pub drivers: Vec<Driver>,
     /// The number of observers, which are the last members.
     pub observers: usize,
+    /// The `observerMasterPort` of all members.
+    pub observer_master_port: Option<u16>,
     /// The seed of the load.
     pub seed: u64,
     /// The kind that the `rolling` scenario replaces members with.
@@ -91,6 +93,7 @@ impl Run {
             kinds: kinds.to_vec(),
             drivers: Vec::new(),
             observers: 0,
+            observer_master_port: None,
             seed,
             other: kinds[0].clone(),
             lines: Vec::new(),
@@ -102,6 +105,7 @@ impl Run {
     fn start(&self, settings: Settings) -> Ensemble {
         let settings = self.lines.iter().fold(settings, |settings, (key, value)| settings.line(key, value));
         let settings = self.properties.iter().fold(settings, |settings, (key, value)| settings.property(key, value));
+        let settings = self.observer_master_port.into_iter().fold(settings, Settings::observer_master_port);
         Ensemble::start(&self.kinds, settings.observers(self.observers).drivers(&self.drivers))
     }
 }

@@ -4,7 +4,7 @@
 //! ensemble [--kinds K,K,K] [--test NAME] [--other KIND] [--observers N] [--seed N] [--rounds N] [--ringkeeper PATH]
 //! ```
 //!
-//! The kinds are `zookeeper395`, `zookeeper380` and `ringkeeper`; `--ringkeeper` gives the path of the binary. Without
+//! The kinds are `zookeeper395`, `zookeeper380`, `zookeeper363` and `ringkeeper`; `--ringkeeper` gives the path of the binary. Without
 //! `--test`, all scenarios run. `--other` is the kind that the `rolling` scenario replaces members with. The test suite
 //! runs a subset of these combinations.
 

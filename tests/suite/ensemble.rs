@@ -1,14 +1,15 @@
 //! Failure scenarios on ensembles of real processes.
 //!
 //! Environment variables run any scenario with any members (defaults in parentheses):
-//! - `RINGKEEPER_MEMBERS` (`zookeeper395,zookeeper395,zookeeper395`): the members, each `ringkeeper`, `zookeeper395` or
-//!   `zookeeper380`.
+//! - `RINGKEEPER_MEMBERS` (`zookeeper395,zookeeper395,zookeeper395`): the members, each `ringkeeper`, `zookeeper395`,
+//!   `zookeeper380` or `zookeeper363`.
 //! - `RINGKEEPER_SCENARIOS` (`smoke`): the scenarios to run.
 //! - `RINGKEEPER_OTHER` (the first member's kind): the kind that `rolling` replaces the members with.
 //! - `RINGKEEPER_SEED` (1): the seed of the load.
 //!
 //! The `ensemble` binary does the same without compiling the whole suite.
 
+mod observer_master;
 mod pipelines;
 mod ports;
 
@@ -152,4 +153,9 @@ fn a_ringkeeper_observer_keeps_up_with_a_zookeeper_leader() {
 #[test]
 fn an_ensemble_migrates_from_zookeeper_and_back() {
     run_scenarios("zookeeper395,zookeeper395,zookeeper395", Some("ringkeeper"), "rolling");
+}
+
+#[test]
+fn an_ensemble_migrates_from_zookeeper_3_6_and_back() {
+    run_scenarios("zookeeper363,zookeeper363,zookeeper363", Some("ringkeeper"), "rolling");
 }

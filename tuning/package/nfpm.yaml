@@ -9,8 +9,8 @@ description: |
   Coordination server, compatible with ZooKeeper
   Ringkeeper implements the ZooKeeper protocol. It provides service
   discovery, configuration, locks and leader election for distributed systems.
-  It runs standalone, as an ensemble, or in a mixed ensemble with ZooKeeper 3.8
-  and 3.9 members.
+  It runs standalone, as an ensemble, or in a mixed ensemble with ZooKeeper 3.6
+  to 3.9 members.
 
 contents:
   - src: target/package/root/usr/bin/ringkeeper
