@@ -4,16 +4,23 @@
 //! one of the executor's file threads. Operations run in parallel, so that a sync of the log does not wait behind a
 //! snapshot. Reads, of which there may be one for each learner, queue for threads of their own.
 //!
-//! Invariant: an operation returns only after the kernel has completed it, with the kernel's result. Nothing is retried.
+//! Invariant: an operation returns only after the kernel has completed it, with the kernel's result. Only a write that
+//! io_uring has cancelled is retried, and never a sync.
+//!
 //! If its future is dropped, an operation either does not start or runs to its end in the background.
 
+mod worker;
+
+use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::{fs, io};
 
 use glommio::io::BufferedFile;
+use rustix::io::Errno;
 
 use crate::blocking::ThreadPool;
 use crate::event_loop::EventLoop;
@@ -36,7 +43,9 @@ thread_local! {
 pub struct File {
     file: Arc<fs::File>,
     /// A second descriptor of the same open file, because glommio syncs only files that it owns.
-    for_glommio: Option<BufferedFile>,
+    duplicate: RefCell<Option<OwnedFd>>,
+    /// Takes over `duplicate` once there is a worker, which glommio may also need for closing it.
+    for_glommio: OnceCell<BufferedFile>,
 }
 
 /// Runs a blocking file system call on a file thread.
@@ -63,8 +72,8 @@ impl File {
     /// # Errors
     /// The process is out of file descriptors.
     pub fn new(file: fs::File) -> io::Result<File> {
-        let for_glommio = if EventLoop::current().is_none() { Some(adopt(file.try_clone()?.into())) } else { None };
-        Ok(File { file: Arc::new(file), for_glommio })
+        let duplicate = if EventLoop::current().is_none() { Some(file.try_clone()?.into()) } else { None };
+        Ok(File { file: Arc::new(file), duplicate: RefCell::new(duplicate), for_glommio: OnceCell::new() })
     }
 
     /// Returns the file, for calls that may block the executor's thread.
@@ -90,9 +99,18 @@ impl File {
     /// # Panics
     /// If `range` is out of bounds.
     pub async fn write_at(&self, buffer: Vec<u8>, range: Range<usize>, offset: u64) -> (Vec<u8>, io::Result<usize>) {
-        let Some(ring) = EventLoop::current_ring() else { return self.write_on_thread(buffer, range, offset).await };
-        let completion = ring.borrow_mut().write(Arc::clone(&self.file), buffer, range, offset);
-        completion.await.expect("the ring outlives its tasks")
+        let Some(ring) = EventLoop::current_ring().filter(|_| !worker::is_missing()) else {
+            return self.write_on_thread(buffer, range, offset).await;
+        };
+        let completion = ring.borrow_mut().write(Arc::clone(&self.file), buffer, range.clone(), offset);
+        match completion.await.expect("the ring outlives its tasks") {
+            // The request has ended, and the retry writes all of its bytes again, so its result depends on no earlier one.
+            (buffer, Err(error)) if Errno::from_io_error(&error) == Some(Errno::CANCELED) => {
+                worker::set_missing();
+                self.write_on_thread(buffer, range, offset).await
+            }
+            completed => completed,
+        }
     }
 
     /// Like [`write_at`](File::write_at), but never through io_uring, which updates the file's times on the calling thread.
@@ -118,10 +136,16 @@ impl File {
     /// # Errors
     /// The state of all bytes written since the last successful sync is unknown, even after another sync.
     pub async fn sync_data(&self) -> io::Result<()> {
-        if let Some(file) = &self.for_glommio {
-            return file.fdatasync().await.map_err(into_io_error);
+        let ring = EventLoop::current_ring();
+        let uses_io_uring = ring.is_some() || EventLoop::current().is_none();
+        if !uses_io_uring || !worker::start().await {
+            return self.unblock(fs::File::sync_data).await;
         }
-        let Some(ring) = EventLoop::current_ring() else { return self.unblock(fs::File::sync_data).await };
+        let Some(ring) = ring else {
+            let file =
+                self.for_glommio.get_or_init(|| adopt(self.duplicate.take().expect("the file was bound to glommio")));
+            return file.fdatasync().await.map_err(into_io_error);
+        };
         let completion = ring.borrow_mut().sync_data(Arc::clone(&self.file));
         completion.await.expect("the ring outlives its tasks").1.map(drop)
     }
@@ -132,12 +156,12 @@ impl File {
     /// # Errors
     /// No thread can be started. The file is closed anyway.
     pub async fn close(self) -> io::Result<()> {
-        let File { file, for_glommio } = self;
-        if let Some(copy) = for_glommio {
+        let File { file, duplicate, for_glommio } = self;
+        if let Some(copy) = for_glommio.into_inner() {
             copy.close().await.map_err(into_io_error)?;
         }
         unblock(move || {
-            drop(file);
+            drop((file, duplicate));
             Ok(())
         })
         .await

@@ -1,11 +1,13 @@
 //! Tests of file operations.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
+use std::process::Command;
 use std::sync::mpsc;
+use std::{env, fs, thread};
 
 use futures_lite::future;
+use rustix::process::{Resource, Rlimit, Uid, getrlimit, getuid, setrlimit};
 
 use super::on_each_driver;
 use crate::file::{File, unblock};
@@ -72,4 +74,50 @@ fn a_cancelled_write_cannot_reach_a_file_that_is_opened_later() {
             assert_eq!(next.as_std().metadata().unwrap().len(), 0);
         }
     });
+}
+
+/// Regression test: io_uring cancelled the requests for which it could not start a worker, and the server exited.
+#[test]
+fn writes_and_syncs_succeed_at_the_limit_on_processes() {
+    // The limit would affect other tests, so this one needs its own process.
+    const IS_CHILD: &str = "RINGKEEPER_TEST_CHILD";
+    if env::var_os(IS_CHILD).is_none() {
+        let mut child = Command::new(env::current_exe().unwrap());
+        let output = child.arg("at_the_limit_on_processes").env(IS_CHILD, "1").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return;
+    }
+    for (syncs_before_limit, syncs_before_write) in [(false, false), (false, true), (true, true)] {
+        on_each_driver(async move || {
+            let file = File::new(tempfile::tempfile().unwrap()).unwrap();
+            // A server has a file thread from opening its files.
+            unblock(|| Ok(())).await.unwrap();
+            if syncs_before_limit {
+                file.sync_data().await.unwrap();
+            }
+            let limit = forbid_new_threads();
+            if syncs_before_write {
+                file.sync_data().await.unwrap();
+            }
+            assert_eq!(file.write_at(b"abcdef".to_vec(), 1..4, 2).await.1.unwrap(), 3);
+            future::try_zip(file.sync_data(), file.sync_data()).await.unwrap();
+            assert_eq!(std::io::read_to_string(file.as_std()).unwrap(), "\0\0bcd");
+            file.close().await.unwrap();
+            let pipe = File::new(OwnedFd::from(std::io::pipe().unwrap().1).into()).unwrap();
+            assert_eq!(pipe.sync_data().await.unwrap_err().kind(), ErrorKind::InvalidInput);
+            setrlimit(Resource::Nproc, limit).unwrap();
+        });
+    }
+}
+
+/// Keeps this thread from starting others, and returns the previous limit.
+fn forbid_new_threads() -> Rlimit {
+    if getuid().is_root() {
+        // Root is exempt from the limit.
+        rustix::thread::set_thread_uid(Uid::from_raw(65534)).unwrap();
+    }
+    let limit = getrlimit(Resource::Nproc);
+    setrlimit(Resource::Nproc, Rlimit { current: Some(0), ..limit }).unwrap();
+    assert!(thread::Builder::new().spawn(|| ()).is_err());
+    limit
 }
