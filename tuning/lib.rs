@@ -1,6 +1,7 @@
 //! CPU placement and host checks. This crate does not depend on the server.
 //!
 //! - [`topology`]: the CPUs available to the process, with their cores, caches and NUMA nodes.
+//! - [`cgroup`]: the memory limit and CPU quota of the process's control groups.
 //! - [`placement`]: a pure function that assigns roles to executors, and executors to CPUs.
 //! - [`layout`]: the configuration syntax for that assignment.
 //! - [`claim`]: keeps the servers of one host from pinning themselves to the same cores.
@@ -11,6 +12,7 @@
 //! - [`shell`] and [`systemd`]: quote paths for shell commands and for unit files.
 //! - [`probe`]: measures the host's fsync, round-trip and wake-up latency.
 
+pub mod cgroup;
 pub mod claim;
 mod driver;
 pub mod host;

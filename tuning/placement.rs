@@ -237,6 +237,11 @@ fn serving_cores_allowed(max: usize, usable: usize) -> String {
 /// The layout is not possible on this machine. `auto` and `single` always are, unless the number of serving cores is
 /// set. The result is never an error because of [`PlanOptions::neighbors`].
 pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
+    // The operator may have no control over a parent cgroup, so its quota never keeps the server from starting.
+    plan_within_quota(machine, wishes).or_else(|_| plan_within_quota(&machine.without_parent_quota(), wishes))
+}
+
+fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
     let usable = machine.usable_cpus();
     let limit = if machine.limited_by_quota() { "allowed by the control group's quota" } else { "allowed" };
     let counted = format!("{usable} CPU{} {limit}", if usable == 1 { "" } else { "s" });

@@ -9,6 +9,8 @@
 use std::fs;
 use std::path::Path;
 
+use crate::cgroup::{read_quotas, read_text};
+
 /// The unparsed contents of the kernel's topology files. A missing file is an empty string.
 #[derive(Clone, Debug, Default)]
 pub struct TopologyFiles {
@@ -49,12 +51,15 @@ pub struct Cpu {
 pub struct Machine {
     cpus: Vec<Cpu>,
     quota_cpus: Option<usize>,
+    /// The lowest quota of the cgroups above ours.
+    parent_quota_cpus: Option<usize>,
 }
 
 impl Machine {
     /// Reads the topology of the current machine.
     pub fn read() -> Machine {
-        Machine::from_facts(&TopologyFiles::read())
+        let parent_quota_cpus = read_quotas().iter().skip(1).filter_map(|text| parse_quota(text)).min();
+        Machine { parent_quota_cpus, ..Machine::from_facts(&TopologyFiles::read()) }
     }
 
     /// Parses the kernel's files. Missing or invalid data falls back to the simplest topology: one core per CPU, one
@@ -85,7 +90,7 @@ impl Machine {
         assert!(!cpus.is_empty(), "a machine without a CPU");
         cpus.sort_by_key(|cpu| cpu.id);
         cpus.dedup_by_key(|cpu| cpu.id);
-        Machine { cpus, quota_cpus }
+        Machine { cpus, quota_cpus, parent_quota_cpus: None }
     }
 
     /// Creates a machine with `count` single-threaded cores, one cache and one node.
@@ -98,13 +103,17 @@ impl Machine {
         &self.cpus
     }
 
-    /// Returns how many CPUs can be busy at once: the number allowed, or the cgroup's quota if that is lower.
+    /// Returns how many CPUs can be busy at once: the number allowed, or a lower quota of the cgroup or its parents.
     ///
     /// Polling uses up the quota just as work does. An exhausted quota pauses every thread until the next period (100
     /// ms), so a layout for more CPUs than the quota would stall.
     pub fn usable_cpus(&self) -> usize {
-        let usable = self.quota_cpus.map_or(self.cpus.len(), |quota| quota.min(self.cpus.len()));
-        usable.max(1)
+        [self.quota_cpus, self.parent_quota_cpus].into_iter().flatten().fold(self.cpus.len(), usize::min).max(1)
+    }
+
+    /// Returns this machine with only the quota of its own cgroup.
+    pub(crate) fn without_parent_quota(&self) -> Machine {
+        Machine { parent_quota_cpus: None, ..self.clone() }
     }
 
     /// Whether the cgroup's quota is lower than the number of allowed CPUs.
@@ -156,38 +165,10 @@ fn read_nodes() -> Vec<(usize, String)> {
     nodes
 }
 
-/// Reads the cgroup's `cpu.max`, or its cgroup v1 equivalent.
-///
-/// Parent groups are not checked. Container runtimes set the quota on the container's own group, which the container
-/// sees as the root.
+/// Reads the quota of this process's own cgroup. A container may see that group only as the root.
 fn read_cpu_max() -> String {
-    let groups = read_text(Path::new("/proc/self/cgroup"));
-    let read = |root: &str, group: &str, file: &str| {
-        let root = Path::new(root);
-        let text = read_text(&root.join(group.trim_start_matches('/')).join(file));
-        if text.is_empty() { read_text(&root.join(file)) } else { text }
-    };
-    let unified = read("/sys/fs/cgroup", our_group(&groups, "").unwrap_or("/"), "cpu.max");
-    match our_group(&groups, "cpu") {
-        Some(group) if unified.is_empty() => {
-            let part = |file: &str| read("/sys/fs/cgroup/cpu", group, file);
-            format!("{} {}", part("cpu.cfs_quota_us"), part("cpu.cfs_period_us"))
-        }
-        _ => unified,
-    }
-}
-
-/// Returns this process's group for `controller` from /proc/self/cgroup. The unified hierarchy has an empty controller
-/// name.
-fn our_group<'a>(groups: &'a str, controller: &str) -> Option<&'a str> {
-    groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|name| name == controller).then_some(group)
-    })
-}
-
-fn read_text(path: &Path) -> String {
-    fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
+    let quotas = read_quotas();
+    quotas.first().filter(|own| !own.trim().is_empty()).or(quotas.last()).cloned().unwrap_or_default()
 }
 
 /// Parses the kernel's CPU list format, such as `0-3,8`. Skips invalid parts, and numbers too large for a CPU set.
@@ -244,13 +225,6 @@ mod tests {
     }
 
     #[test]
-    fn our_control_group_is_found_in_both_hierarchies() {
-        let older = "9:name=systemd:/init\n3:cpuset:/sets\n2:cpuacct,cpu:/quotas/ours\n0::/\n";
-        assert_eq!((our_group(older, "cpu"), our_group(older, "")), (Some("/quotas/ours"), Some("/")));
-        assert_eq!((our_group("0::/a.slice", "cpu"), our_group("0::/a.slice", "")), (None, Some("/a.slice")));
-    }
-
-    #[test]
     fn texts_become_cores_caches_and_nodes() {
         let cpu = |siblings: &str, cache: &str| CpuFiles { siblings: siblings.into(), last_cache: cache.into() };
         let machine = Machine::from_facts(&TopologyFiles {
@@ -269,6 +243,17 @@ mod tests {
         );
         assert_eq!(machine.usable_cpus(), 2);
         assert!(machine.limited_by_quota());
+    }
+
+    #[test]
+    fn a_parents_quota_shrinks_the_default_layout_but_refuses_no_configured_one() {
+        use crate::{PlanOptions, plan};
+        let machine = Machine { parent_quota_cpus: Some(2), ..Machine::uniform(8) };
+        let executors = plan(&machine, &PlanOptions::default()).unwrap().executors;
+        assert_eq!((executors.len(), executors[0].spin_us), (1, 0));
+        let options = PlanOptions { serving_cores: Some(3), ..PlanOptions::default() };
+        assert!(plan(&machine, &options).is_ok());
+        assert!(plan(&Machine { quota_cpus: Some(2), ..machine }, &options).is_err());
     }
 
     #[test]
