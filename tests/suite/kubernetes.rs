@@ -57,6 +57,9 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     // Without either of these, no pod ever becomes ready.
     assert_eq!(spec["podManagementPolicy"], "Parallel");
     assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
+    // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
+    let readiness = &spec["template"]["spec"]["containers"][0]["readinessProbe"];
+    assert!(readiness["initialDelaySeconds"].as_u64() > Some(30), "CoreDNS caches an address for 30 s");
 }
 
 #[test]

@@ -48,7 +48,7 @@ spec:
   replicas: 3
   # The default policy would wait for the first pod, which cannot become ready alone.
   podManagementPolicy: Parallel
-  # An update replaces one pod at a time. It continues when that pod has been ready for minReadySeconds.
+  # An update replaces one pod at a time. It continues when that pod is ready; see readinessProbe.
   updateStrategy: { type: RollingUpdate }
   minReadySeconds: 10
   selector:
@@ -68,6 +68,7 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
+        # On OpenShift, remove these three ids.
         runAsUser: 1000
         runAsGroup: 1000
         fsGroup: 1000
@@ -119,6 +120,9 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: { path: /ready, port: admin }
+            # The next pod must not stop while DNS still returns this pod's previous address, which CoreDNS caches for up to 30 s.
+            # minReadySeconds cannot ensure that: node drains ignore it, and so do many releases with the Parallel policy.
+            initialDelaySeconds: 45
             periodSeconds: 2
             timeoutSeconds: 2
           # There is no CPU limit, because throttling would delay every request.
