@@ -4,6 +4,9 @@
 //! user, under the seccomp profile that we ship or under the engines' default one. The image itself is not built here,
 //! because that needs an engine.
 
+mod files;
+mod limits;
+
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;
@@ -307,6 +310,46 @@ fn the_image_has_the_scripts_and_the_kerberos_library() {
     }
 }
 
+/// Returns the arguments of each instruction of this kind in the Containerfile.
+fn instructions(kind: &str) -> Vec<String> {
+    let text = fs::read_to_string(package_file("Containerfile")).expect("it exists").replace("\\\n", "");
+    text.lines().filter_map(|line| Some(line.strip_prefix(kind)?.trim().to_owned())).collect()
+}
+
+#[test]
+fn the_images_variables_equal_the_entry_points_defaults() {
+    let (container, text) = (Container::new(), instructions("ENV").join(" "));
+    let (paths, values): (Vec<_>, Vec<_>) =
+        text.split(' ').filter_map(|word| word.split_once('=')).partition(|(name, _)| name.ends_with("DIR"));
+    assert_eq!((paths.len(), values.len()), (5, 7), "the official image's variables, except the purge interval");
+    container.run_with_stub(&[], &["ringkeeper", "server"]);
+    let by_default = container.text("conf/zoo.cfg");
+    fs::remove_file(container.path("conf/zoo.cfg")).unwrap();
+    container.run_with_stub(&values, &["ringkeeper", "server"]);
+    assert_eq!(container.text("conf/zoo.cfg"), by_default);
+}
+
+/// Regression: Swarm publishes only the names of healthy containers, and the check needed a quorum, which needs the names.
+#[test]
+fn the_images_health_check_passes_before_any_name_resolves() {
+    let container = Container::new();
+    install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
+    let script = r#"echo hosts: files >"$1" && chmod 644 "$1" && mount --bind "$1" /etc/nsswitch.conf"#;
+    let dns = Namespace::hold(Kind::Mount, script, &[container.path("nsswitch.conf").as_os_str()]);
+    let servers = [1, 2, 3].map(|id| format!("server.{id}=zoo{id}.invalid:2888:3888;{}", free_address())).join(" ");
+    let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
+    let command = |words: &[&str]| dns.inside(&container.command(&variables, words));
+    let exit_code = |words: &[&str]| run(&mut command(words), LIMIT).status.code();
+    let instruction = instructions("HEALTHCHECK").remove(0);
+    let check: Vec<&str> = serde_json::from_str(instruction.split_once("CMD").unwrap().1).unwrap();
+
+    let running = Running(command(&["ringkeeper", "server"]).stdin(Stdio::null()).spawn().unwrap());
+    until("it is healthy", || container.path("data/version-2").exists() && exit_code(&check[1..]) == Some(0));
+    assert_eq!((exit_code(&["healthcheck"]), exit_code(&["zkServer.sh", "status"])), (Some(1), Some(1)));
+    drop(running);
+    assert_eq!(exit_code(&check[1..]), Some(1));
+}
+
 /// A server process that is killed on drop.
 pub struct Running(pub Child);
 
@@ -370,6 +413,8 @@ fn the_health_check_follows_a_tls_only_server() {
         let check = || run(&mut container.command(&variables, &["healthcheck"]), LIMIT);
         until("it is healthy", || check().status.success());
         assert_eq!(check().stdout.contains("/ready: 200"), has_admin_port);
+        let live = run(&mut container.command(&variables, &["healthcheck", "live"]), LIMIT).expect_success("the check");
+        assert_eq!(live.stdout.contains("/live: 200"), has_admin_port);
         let status = run(&mut container.command(&variables, &["zkServer.sh", "status"]), LIMIT);
         assert_eq!(status.stdout == "Mode: standalone\n", has_admin_port, "{status:?}");
         drop(running);

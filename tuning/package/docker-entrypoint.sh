@@ -1,8 +1,8 @@
 #!/bin/sh
 # Container entry point, compatible with the official ZooKeeper image: same environment variables, paths, user and zoo.cfg.
 #
-# When run as root, it first changes the owner of the directories and switches to the service user. It then writes zoo.cfg and myid
-# if they are missing, and runs the server or an import.
+# When run as root, it first changes the owner of the data and switches to the service user. It then reads zookeeper-env.sh and
+# java.env. Both steps restart this script. Finally it writes zoo.cfg and myid if they are missing, and runs the server or an import.
 #
 # An existing zoo.cfg is never modified. Variables that only fill in zoo.cfg are then ignored; ZOO_MY_ID and JVMFLAGS still apply.
 # If secureClientPort is set, a plaintext client port is opened only if the operator configures one.
@@ -14,7 +14,12 @@ set -f
 
 : "${ZOO_CONF_DIR:=/conf}" "${ZOO_DATA_DIR:=/data}" "${ZOO_DATA_LOG_DIR:=/datalog}" "${ZOO_USER:=zookeeper}"
 
-configuration=$ZOO_CONF_DIR/zoo.cfg
+# ZooKeeper's scripts have another name for this directory. The image sets both variables, so use the one that was changed.
+[ "$ZOO_CONF_DIR" != /conf ] || ZOO_CONF_DIR=${ZOOCFGDIR:-/conf}
+
+configuration=$ZOO_CONF_DIR/${ZOOCFG:-zoo.cfg}
+# zoo.cfg is generated here, at every start, if the configuration directory cannot be written.
+fallback=$ZOO_DATA_DIR/generated-conf/zoo.cfg
 
 case ${0##*/} in zkServer.sh | zkCli.sh) exec "$(readlink -f "$0")" "${0##*/}" "$@" ;; esac
 
@@ -23,12 +28,79 @@ if [ "${1:-}" = zkServer.sh ] && [ $# -gt 2 ]; then
     case $3 in */*) configuration=$3 ;; *) configuration=$ZOO_CONF_DIR/$3 ;; esac
 fi
 
+log() {
+    printf 'docker-entrypoint.sh: %s\n' "$*" >&2
+}
+
+fail() {
+    log "$@"
+    exit 2
+}
+
+# Gives the data to the service user. Configuration files keep their owner, because they may be mounted from the host. Failures are
+# ignored, because read-only mounts cannot be changed.
+prepare_directories() {
+    mkdir -p "$ZOO_CONF_DIR" "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" || true
+    find "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" ! -user "$ZOO_USER" -exec chown "$ZOO_USER" {} + || true
+    find "$ZOO_CONF_DIR" -maxdepth 0 -empty -writable -exec chown "$ZOO_USER" {} + || true
+    group=$(id -g "$ZOO_USER")
+    find "$ZOO_CONF_DIR" ! -type l ! -user "$ZOO_USER" \
+        ! -exec setpriv --reuid "$ZOO_USER" --regid "$group" --init-groups test -r {} \; \
+        -exec chgrp "$group" {} \; -exec chmod g=rX {} \; \
+        -printf "docker-entrypoint.sh: made %p readable for the server's group $group\n" >&2 || true
+}
+
+# If run as root, restarts this script as the service user.
+drop_privileges() {
+    if [ "$(id -u)" = 0 ] && [ "$(id -u "$ZOO_USER")" != 0 ]; then
+        exec setpriv --reuid "$ZOO_USER" --regid "$(id -g "$ZOO_USER")" --init-groups "$0" "$@"
+    fi
+}
+
+# Refuses a file that bash would skip or misread, because it may be what turns authentication on.
+check_env_file() {
+    [ -f "$1" ] || return 0
+    [ -r "$1" ] || fail "cannot read $1; make it readable for user $(id -u)"
+    if LC_ALL=C grep -qaP '\r|\x00|^\xEF\xBB\xBF' "$1"; then
+        fail "$1 has carriage returns, null bytes or a byte order mark; save it as plain UTF-8 with Unix line endings"
+    fi
+    if LC_ALL=C grep -qaP '^[^#]*\xC2\xA0' "$1"; then
+        fail "$1 has a no-break space, which does not separate options; replace it with an ordinary space"
+    fi
+    bash -O extglob -n "$1" || fail "$1 is not a valid bash script; correct the line above"
+}
+
+# Restarts this script with the variables of zookeeper-env.sh and java.env. As in the official image, bash runs them, and they cannot
+# change the ZOO_ variables. Root never runs them, because the service user may be able to write them.
+read_env_files() {
+    [ "${ZOO_ENV_READ_BY:-}" != $$ ] || return 0
+    [ -f "$ZOO_CONF_DIR/zookeeper-env.sh" ] || [ -f "$ZOO_CONF_DIR/java.env" ] || return 0
+    drop_privileges "$@"
+    check_env_file "$ZOO_CONF_DIR/zookeeper-env.sh"
+    check_env_file "$ZOO_CONF_DIR/java.env"
+    export ZOO_ENV_READ_BY=$$ ZOOCFGDIR="$ZOO_CONF_DIR"
+    exec bash -c '
+        include() { if [ -f "$1" ]; then . "$1" >&2; fi; }
+        entry_variables=$(declare -p PATH "${!ZOO_@}")
+        include "$ZOOCFGDIR/zookeeper-env.sh"
+        include "$ZOOCFGDIR/java.env"
+        unset "${!ZOO_@}"
+        eval "$entry_variables"
+        export JVMFLAGS SERVER_JVMFLAGS ZOOCFG
+        exec "$0" "$@"' "$(readlink -f "$0")" "$@"
+}
+
+# Succeeds if $configuration is the default file, and does not exist.
+lacks_configuration() {
+    [ "$configuration" = "$ZOO_CONF_DIR/zoo.cfg" ] && [ ! -f "$configuration" ]
+}
+
 # Prints the JVM options that Ringkeeper accepts: -D sets a property, and -X is ignored.
 jvm_options() {
     for option in ${SERVER_JVMFLAGS:-} ${JVMFLAGS:-}; do
         case $option in
         -D* | -X*) printf '%s\n' "$option" ;;
-        *) echo "docker-entrypoint.sh: JVMFLAGS: $option has no effect here: there is no JVM" >&2 ;;
+        *) log "JVMFLAGS: $option has no effect here: there is no JVM" ;;
         esac
     done
 }
@@ -48,6 +120,7 @@ address() {
 
 # Reads $settings, and sets $server to the plaintext client address, or to nothing if the server has only a TLS port.
 read_settings() {
+    if lacks_configuration && [ -f "$fallback" ]; then configuration=$fallback; fi
     # shellcheck disable=SC2046 # one word for each option
     settings=$(ringkeeper check-config $(jvm_options 2>/dev/null) "$configuration" 2>/dev/null) || true
     port=$(setting clientPort) host=$(address clientPortAddress) server=
@@ -66,15 +139,26 @@ admin_get() {
         "$(address admin.serverAddress)" "$(setting admin.serverPort)" "$1"
 }
 
-# Exits with 0 if the server is serving. The container may have no client certificate, so a TLS-only server is checked through its
-# admin port. If that port is disabled or requires HTTPS, the check only opens a TCP connection to the secure client port.
+# Exits with the result of $probe on a client port. The arguments are for `ringkeeper status`.
+probe_client_port() {
+    [ "$probe" = live ] || exec ringkeeper status "$@"
+    state=$(ringkeeper status --json "$@") || true
+    printf '%s\n' "$state"
+    # Only a server that has responded has this field.
+    case $state in *'"zxid":'*) exit 0 ;; *) exit 1 ;; esac
+}
+
+# Exits with 0 if the server is `live` (it responds) or `ready` (it serves clients), as the argument asks. The container may have no
+# client certificate, so a TLS-only server is checked through its admin port. If that port is disabled or requires HTTPS, the check
+# only opens a TCP connection to the secure client port.
 healthcheck() {
-    [ -z "${RINGKEEPER_CONNECT:-}" ] || exec ringkeeper status
+    probe=$1
+    [ -z "${RINGKEEPER_CONNECT:-}" ] || probe_client_port
     read_settings
-    [ -z "$server" ] || exec ringkeeper status --server "$server"
+    [ -z "$server" ] || probe_client_port --server "$server"
     if has_plain_admin_port; then
-        status=$(admin_get /ready | sed -n '1s/^[^ ]* \([0-9]*\).*/\1/p')
-        echo "/ready: $status"
+        status=$(admin_get "/$probe" | sed -n '1s/^[^ ]* \([0-9]*\).*/\1/p')
+        echo "/$probe: $status"
         [ "$status" = 200 ] || exit 1
         exit 0
     fi
@@ -97,8 +181,8 @@ query_state() {
 
 # `zkServer.sh status`. Health checks rely on the exit code, or search the output for "Mode: " or "Error".
 print_status() {
-    echo "Using config: $configuration" >&2
     read_settings
+    printf 'Using config: %s\n' "$configuration" >&2
     [ -z "$server" ] || echo "Client port found: ${server##*:}. Client address: ${server%:*}. Client SSL: false."
     mode=$(query_state | sed -En 's/.*"(mode|server_state)" *: *"([a-z-]+)".*/\2/p' | head -n 1)
     if [ -z "$mode" ]; then
@@ -141,28 +225,27 @@ case "${1:-} ${2:-}" in
     action=server
     set -- ringkeeper server ${3:+"$configuration"}
     ;;
-'zkServer.sh status') print_status ;;
+'zkServer.sh status' | 'healthcheck ' | 'healthcheck live')
+    [ -n "${RINGKEEPER_CONNECT:-}" ] || read_env_files "$@"
+    if [ "$1" = healthcheck ]; then healthcheck "${2:-ready}"; else print_status; fi
+    ;;
 'zkServer.sh version') exec ringkeeper version ;;
 'zkServer.sh '*) echo "Usage: zkServer.sh {start-foreground|status|version} [zoo.cfg]" >&2 && exit 2 ;;
 'ringkeeper import')
     action=import
-    if has_only_options "$@"; then
-        set -- "$@" "$ZOO_DATA_DIR" "$configuration"
-    fi
-    case " $* " in *" $configuration "*) ;; *) exec "$@" ;; esac
+    case " $* " in *" $configuration "*) ;; *) has_only_options "$@" || exec "$@" ;; esac
     ;;
 'zkCli.sh '*) shift && exec ringkeeper cli "$@" ;;
-'healthcheck ') healthcheck ;;
 *) exec "$@" ;;
 esac
 
-if [ "$(id -u)" = 0 ]; then
-    for directory in "$ZOO_CONF_DIR" "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"; do
-        mkdir -p "$directory"
-        # Ignore failures, because read-only mounts cannot be changed.
-        find "$directory" ! -user "$ZOO_USER" -exec chown "$ZOO_USER" {} + || true
-    done
-    exec setpriv --reuid "$ZOO_USER" --regid "$(id -g "$ZOO_USER")" --init-groups "$0" "$@"
+[ "$(id -u)" != 0 ] || prepare_directories
+drop_privileges "$@"
+# Otherwise the files in it would seem to be missing, and the server would start without their settings.
+[ ! -d "$ZOO_CONF_DIR" ] || [ -x "$ZOO_CONF_DIR" ] || fail "cannot read $ZOO_CONF_DIR; make it accessible for user $(id -u)"
+read_env_files "$@"
+if [ "$action" = import ] && has_only_options "$@"; then
+    set -- "$@" "$ZOO_DATA_DIR" "$configuration"
 fi
 shift 2
 options=$*
@@ -207,13 +290,13 @@ END
     has_admin_address_option || echo admin.serverAddress=0.0.0.0
     # The official image defaults to 0, which never purges old data. If the setting is omitted, Ringkeeper purges after each snapshot.
     if [ -n "${ZOO_AUTOPURGE_PURGEINTERVAL:-}" ]; then
-        echo "autopurge.purgeInterval=$ZOO_AUTOPURGE_PURGEINTERVAL"
+        printf '%s\n' "autopurge.purgeInterval=$ZOO_AUTOPURGE_PURGEINTERVAL"
     fi
     if [ -n "${ZOO_4LW_COMMANDS_WHITELIST:-}" ]; then
-        echo "4lw.commands.whitelist=$ZOO_4LW_COMMANDS_WHITELIST"
+        printf '%s\n' "4lw.commands.whitelist=$ZOO_4LW_COMMANDS_WHITELIST"
     fi
     for line in $servers ${ZOO_CFG_EXTRA:-}; do
-        echo "$line"
+        printf '%s\n' "$line"
     done
 }
 
@@ -223,7 +306,19 @@ if [ "$action" = server ]; then
 fi
 
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
-if [ "$configuration" = "$ZOO_CONF_DIR/zoo.cfg" ] && [ ! -f "$configuration" ]; then
+if lacks_configuration; then
+    if [ ! -w "$ZOO_CONF_DIR" ]; then
+        if [ -e "$configuration" ] || [ -L "$configuration" ]; then fail "$configuration is not a file; check its mount"; fi
+        # The file may contain passwords.
+        (umask 007 && mkdir -p "${fallback%/*}") || fail "mount a volume at $ZOO_DATA_DIR that user $(id -u) can write"
+        log "$configuration does not exist and cannot be created; generating $fallback instead"
+        for word; do
+            shift
+            [ "$word" != "$configuration" ] || word=$fallback
+            set -- "$@" "$word"
+        done
+        configuration=$fallback
+    fi
     # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
     write_configuration >"$configuration.new"
     mv "$configuration.new" "$configuration"
