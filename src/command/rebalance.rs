@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest, RebalanceRound, describe};
+use admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest, RebalanceRound, Unlisted, describe};
 use admin::balance::plan::{self, Spread};
 use clap::Args;
 use cli::command::credentials::Credentials;
@@ -30,6 +30,7 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 0 if the members end within 10 % or 4 connections of each other, and with 1 otherwise.
+Observers that are left out do not count.
 
 Examples:
   ringkeeper rebalance --server one.example:8080,two.example:8080,three.example:8080
@@ -83,7 +84,7 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
         let is_late = Instant::now() >= deadline;
         match spread {
             Spread::Even if Instant::now() >= settled_at => {
-                report_unlisted(&unlisted, members)?;
+                report_unlisted(&unlisted)?;
                 break check_complete(&rounds)?;
             }
             Spread::Blocked(member) if is_late || arguments.dry_run => {
@@ -123,25 +124,26 @@ async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Res
     Ok(rounds)
 }
 
-/// Removes the members that any round reports as unlisted from all rounds, and returns their ids. A member that closes no
+/// Removes the members that any round reports as unlisted from all rounds, and returns them. A member that closes no
 /// connections cannot find them itself.
-fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<u64> {
-    let unlisted: BTreeSet<u64> = rounds.iter().flat_map(|round| &round.unlisted).copied().collect();
+fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<Unlisted> {
+    let unlisted: BTreeSet<Unlisted> = rounds.iter().flat_map(|round| &round.unlisted).copied().collect();
     for round in rounds {
-        round.members.retain(|member| member.state != Availability::Accepting || !unlisted.contains(&member.id));
+        round
+            .members
+            .retain(|member| member.state != Availability::Accepting || unlisted.iter().all(|it| it.id != member.id));
     }
     unlisted
 }
 
-/// Names the unlisted members. Fails if the others are even only because a single one is left.
-fn report_unlisted(unlisted: &BTreeSet<u64>, others: &[MemberLoad]) -> Result<(), String> {
-    for id in unlisted {
+/// Names the unlisted members, and fails if one is a voter: a rolling restart must not continue while clients cannot reach it.
+fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), String> {
+    for Unlisted { id, .. } in unlisted {
         errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
     }
-    if !unlisted.is_empty() && others.iter().filter(|member| member.state == Availability::Accepting).count() < 2 {
-        return Err("the members stay uneven: list all of them in the clients' connect strings".to_owned());
-    }
-    Ok(())
+    unlisted.iter().find(|member| !member.is_observer).map_or(Ok(()), |Unlisted { id, .. }| {
+        Err(format!("the members stay uneven: check that clients list and reach member {id}, and retry in a minute"))
+    })
 }
 
 /// Fails if the members only seem even because one cannot query the others, and so takes them to be down.
@@ -195,10 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn a_single_listed_member_is_not_even() {
-        for (unlisted, is_even) in [(vec![3], true), (vec![2, 3], false)] {
+    fn only_an_observer_may_stay_empty() {
+        for is_observer in [true, false] {
+            let unlisted = vec![Unlisted { id: 3, is_observer }];
             let mut rounds = [round(2, [Accepting; 3]), RebalanceRound { unlisted, ..round(1, [Accepting; 3]) }];
-            assert_eq!(report_unlisted(&remove_unlisted(&mut rounds), &rounds[0].members).is_ok(), is_even);
+            assert_eq!(report_unlisted(&remove_unlisted(&mut rounds)).is_ok(), is_observer);
+            assert_eq!(rounds[0].members.len(), 2);
         }
     }
 

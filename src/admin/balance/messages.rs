@@ -52,7 +52,16 @@ pub struct RebalanceRound {
     pub closed: usize,
     /// The members that this one leaves out, because the clients that it disconnected did not go there.
     #[serde(default)]
-    pub unlisted: Vec<u64>,
+    pub unlisted: Vec<Unlisted>,
+}
+
+/// A member that clients do not list, or cannot reach.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Unlisted {
+    /// The member's server id.
+    pub id: u64,
+    /// Whether it is an observer.
+    pub is_observer: bool,
 }
 
 /// One member, as another member sees it.

@@ -12,7 +12,7 @@ use runtime::clock;
 use tokio::time::sleep;
 
 use super::closing::{Closer, STEPS_PER_SECOND};
-use super::messages::{MemberLoad, Rate, RebalanceRequest, RebalanceRound, describe};
+use super::messages::{MemberLoad, Rate, RebalanceRequest, RebalanceRound, Unlisted, describe};
 use super::unlisted::Trials;
 use super::{Failure, own_id, own_status, plan, poll};
 use crate::{AdminState, peers};
@@ -47,14 +47,19 @@ pub(crate) async fn run(admin: Arc<AdminState>, rate: Rate) {
 }
 
 /// Updates the trials, and returns the members that clients do not list.
-async fn find_unlisted(admin: &AdminState, members: &[MemberLoad], trials: &mut Trials) -> Result<Vec<u64>, Failure> {
+async fn find_unlisted(
+    admin: &AdminState,
+    members: &[MemberLoad],
+    trials: &mut Trials,
+) -> Result<Vec<Unlisted>, Failure> {
     let specs = peers::members(&admin.config, &own_status(admin).await?);
     let known: Vec<u64> = trials.unlisted().collect();
-    trials.on_poll(members, |id| specs.get(&Sid::new(id)).is_some_and(|spec| spec.is_observer), clock::monotonic());
+    let is_observer = |id| specs.get(&Sid::new(id)).is_some_and(|spec| spec.is_observer);
+    trials.on_poll(members, is_observer, clock::monotonic());
     for member in trials.unlisted().filter(|id| !known.contains(id)) {
         tracing::warn!(member, "rebalancing: leaving out a member that clients do not list, or cannot reach");
     }
-    Ok(trials.unlisted().collect())
+    Ok(trials.unlisted().map(|id| Unlisted { id, is_observer: is_observer(id) }).collect())
 }
 
 /// Closes connections for one second. It takes that long even if there are few, which gives their clients time to

@@ -3,7 +3,8 @@
 //! A server cannot see connect strings, and an unlisted member looks like one that has just restarted. Each member that has
 //! too few connections is therefore on *trial*: only a few connections are closed for it, and more for each that it gains.
 //!
-//! Invariant: a member counts as unlisted only after those are used up, and only until its connections change.
+//! Invariant: a member counts as unlisted only after those are used up, and only until its connections change or the trial
+//! is repeated.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,10 @@ use super::plan::{accepting, tolerance, total};
 const ARRIVALS_EXPECTED: usize = 4;
 /// The trials are forgotten after this long without a round, because the clients may have been changed.
 const REMEMBERED_MS: i64 = 60_000;
+/// The bounds of the pause before a trial is repeated, which doubles. Stale DNS or a load balancer can keep clients away
+/// from a restarted member for a while.
+const PAUSE_MIN_MS: i64 = 60_000;
+const PAUSE_MAX_MS: i64 = 3_600_000;
 
 /// One member's trials of the others, by server id.
 #[derive(Default)]
@@ -31,7 +36,8 @@ struct Trial {
     latest: u32,
     closed: usize,
     closed_max: usize,
-    is_unlisted: bool,
+    unlisted_until: Option<Millis>,
+    pause_ms: i64,
 }
 
 impl Trials {
@@ -53,13 +59,12 @@ impl Trials {
             // Clients try their servers in turn, so after a rolling restart many of them reach the empty member only at
             // their second move. Voters are seldom unlisted, and get the longer trial.
             let first_step = if is_observer(id) { step } else { step.max(mean) };
-            let trial = self.by_member.entry(id).or_insert_with(|| Trial::new(connections));
-            if !trial.is_unlisted {
-                (trial.fewest, trial.latest) = (trial.fewest.min(connections), connections);
-                let was_used_up = trial.closed >= trial.closed_max;
-                trial.closed_max = first_step + step * (connections - trial.fewest) as usize;
-                trial.is_unlisted = was_used_up && trial.closed >= trial.closed_max;
-            }
+            self.by_member.entry(id).or_insert_with(|| Trial::new(connections)).on_poll(
+                connections,
+                first_step,
+                step,
+                now,
+            );
         }
     }
 
@@ -70,12 +75,12 @@ impl Trials {
 
     /// Returns how many more connections may be closed. At 0, the next poll decides a trial.
     pub(super) fn allowance(&self) -> usize {
-        let open = self.by_member.values().filter(|trial| !trial.is_unlisted);
+        let open = self.by_member.values().filter(|trial| !trial.is_unlisted());
         open.map(|trial| trial.closed_max.saturating_sub(trial.closed)).min().unwrap_or(usize::MAX)
     }
 
     pub(super) fn unlisted(&self) -> impl Iterator<Item = u64> {
-        self.by_member.iter().filter(|(_, trial)| trial.is_unlisted).map(|(id, _)| *id)
+        self.by_member.iter().filter(|(_, trial)| trial.is_unlisted()).map(|(id, _)| *id)
     }
 
     /// Returns `members` without those that accept clients, but are unlisted.
@@ -88,14 +93,37 @@ impl Trials {
 
 impl Trial {
     fn new(connections: u32) -> Trial {
-        Trial { fewest: connections, latest: connections, closed: 0, closed_max: usize::MAX, is_unlisted: false }
+        Trial {
+            fewest: connections,
+            latest: connections,
+            closed: 0,
+            closed_max: 0,
+            unlisted_until: None,
+            pause_ms: PAUSE_MIN_MS,
+        }
+    }
+
+    fn on_poll(&mut self, connections: u32, first_step: usize, step: usize, now: Millis) {
+        match self.unlisted_until {
+            Some(until) if now < until => return,
+            Some(_) => *self = Trial { pause_ms: (2 * self.pause_ms).min(PAUSE_MAX_MS), ..Trial::new(connections) },
+            None => {}
+        }
+        let was_used_up = self.closed >= self.closed_max;
+        (self.fewest, self.latest) = (self.fewest.min(connections), connections);
+        self.closed_max = first_step + step * (connections - self.fewest) as usize;
+        self.unlisted_until = (was_used_up && self.closed >= self.closed_max).then(|| now.plus(self.pause_ms));
+    }
+
+    fn is_unlisted(&self) -> bool {
+        self.unlisted_until.is_some()
     }
 
     /// Returns false if the member has stopped or lost its clients, or if it was unlisted and has gained some.
     fn still_applies(&self, member: &MemberLoad) -> bool {
         let has_changed = member.connections.abs_diff(self.latest) > tolerance(self.latest);
         match member.state {
-            Availability::Accepting => !has_changed || (!self.is_unlisted && member.connections > self.latest),
+            Availability::Accepting => !has_changed || (!self.is_unlisted() && member.connections > self.latest),
             Availability::Down | Availability::Draining | Availability::LeadingOnly => false,
             _ => true,
         }
@@ -148,6 +176,19 @@ mod tests {
     #[test]
     fn an_unlisted_voter_costs_less_than_one_disconnect_for_each_client() {
         assert!(rebalance([50, 50, 50, 0], 3, false).0 < 150);
+    }
+
+    #[test]
+    fn continuous_rebalancing_repeats_a_trial_with_backoff() {
+        let mut trials = Trials::default();
+        let has_trial = |second: &i64| {
+            trials.on_poll(&loads([50, 50, 50, 0]), |id| id == 3, START.plus(second * 1000));
+            let is_open = trials.unlisted().next().is_none();
+            trials.on_closed(if is_open { 16 } else { 0 });
+            is_open
+        };
+        let minutes: Vec<_> = (0..12_000).step_by(3).filter(has_trial).map(|second| second / 60).collect();
+        assert_eq!(minutes, [0, 1, 3, 7, 15, 31, 63, 123, 183]);
     }
 
     #[test]

@@ -99,10 +99,9 @@ fn an_observer_that_no_client_lists_is_left_out() {
     let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
     let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]));
     assert!(finished.status.success() && finished.stderr.contains("member 4 is left out"), "{finished:?}");
-    // It is about 60. A member that counts another's query as the observer's client closes 16 more.
-    assert!(
-        [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed")).into_iter().all(|count| count < 100)
-    );
+    let shed = [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed"));
+    // The trials take 48. Evening out the voters adds some, as does each query that counts as the observer's client.
+    assert!(shed[0] + shed[1] + shed[2] <= 200, "{shed:?}");
 }
 
 #[test]
