@@ -93,14 +93,13 @@ impl Listener {
 
     /// Listens on each address that a host name resolved to. Addresses that this host does not have are skipped if at
     /// least one other works. For example, `localhost` has an IPv6 address even if the kernel has no IPv6.
-    /// `0.0.0.0` includes IPv6.
     ///
     /// # Errors
     /// As for [`bind`](Listener::bind), if an address is in use or none is local.
     pub fn bind_each(at: &[SocketAddr], options: &ListenOptions, pool: &Rc<Pool>) -> io::Result<Vec<Listener>> {
         let (mut listeners, mut missing) = (Vec::new(), None);
         for address in at {
-            match with_ipv6(*address, |address| Listener::bind(ListenAddress::At(address), options, pool)) {
+            match Listener::bind(ListenAddress::At(*address), options, pool) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if is_missing(&error) => {
                     tracing::info!(%address, %error, "skipping a listen address that this host does not have");
@@ -190,25 +189,22 @@ impl Accepted {
     }
 }
 
-/// Opens a non-blocking listener for a thread that is not an executor. `0.0.0.0` includes IPv6.
+/// Opens a non-blocking listener for a thread that is not an executor. As in Java, `0.0.0.0` includes IPv6, unless the
+/// kernel has none or another process has the port there.
 ///
 /// # Errors
 /// As for [`Listener::bind`].
 pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = with_ipv6(address, |address| Ok(listen_at(address, &ListenOptions::default())?))?;
-    let listener = TcpListener::from(socket);
+    let listen = |address| listen_at(address, &ListenOptions::default());
+    let socket = if address.ip() == Ipv4Addr::UNSPECIFIED {
+        listen((Ipv6Addr::UNSPECIFIED, address.port()).into())
+            .or_else(|error| listen(address).inspect(|_| tracing::info!(%address, %error, "listening without IPv6")))
+    } else {
+        listen(address)
+    };
+    let listener = TcpListener::from(socket?);
     listener.set_nonblocking(true)?;
     Ok(listener)
-}
-
-/// Binds `0.0.0.0` for both address families, as Java does. IPv4 alone remains if the kernel has no IPv6, or if another
-/// process has the port there.
-fn with_ipv6<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
-    if address.ip() != Ipv4Addr::UNSPECIFIED {
-        return bind(address);
-    }
-    bind((Ipv6Addr::UNSPECIFIED, address.port()).into())
-        .or_else(|error| bind(address).inspect(|_| tracing::info!(%address, %error, "listening without IPv6")))
 }
 
 fn is_missing(error: &io::Error) -> bool {

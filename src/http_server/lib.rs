@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use proto::proxy_protocol::{FIXED_LEN, Header};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -57,6 +57,7 @@ pub async fn skip_proxy_header(stream: &mut TcpStream, limit: Duration) -> io::R
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 len if Header::decode(&fixed[..len]).is_err() => return Ok(false),
                 FIXED_LEN => break,
+                _ if stream.ready(Interest::READABLE).await?.is_read_closed() => return Ok(false),
                 _ => sleep(PEEK_PAUSE).await,
             }
         }
