@@ -146,6 +146,14 @@ impl Connection {
         self.stream.local_addr().map(canonical)
     }
 
+    /// Keeps the kernel from growing the socket's buffers beyond `len_bytes` each.
+    pub fn limit_socket_buffers(&self, len_bytes: usize) {
+        let Some(socket) = self.stream.descriptor() else { return };
+        // The kernel doubles these values. If a call fails, the connection works as before.
+        let _ = sockopt::set_socket_send_buffer_size(socket, len_bytes / 2);
+        let _ = sockopt::set_socket_recv_buffer_size(socket, len_bytes / 2);
+    }
+
     /// Returns whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
         self.tls.get().is_some()

@@ -40,10 +40,19 @@ impl Proxy {
     }
 
     /// Adds the subcommand, the two ports and `arguments` to `command`, runs it, and waits until the ports are open.
-    pub fn spawn(mut command: Command, arguments: &[&str]) -> Self {
+    pub fn spawn(command: Command, arguments: &[&str]) -> Self {
+        Self::spawn_on(command, free_address(), free_address(), arguments)
+    }
+
+    /// Like [`Proxy::spawn`], on the given addresses.
+    pub fn spawn_on(
+        mut command: Command,
+        address: SocketAddr,
+        metrics_address: SocketAddr,
+        arguments: &[&str],
+    ) -> Self {
         let directory = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let log = File::create(directory.path().join("proxy.log")).expect("the test directory is writable");
-        let (address, metrics_address) = (free_address(), free_address());
         command.args(["proxy", &format!("--listen={address}"), &format!("--metrics-listen={metrics_address}")]);
         if let Some(driver) = Driver::from_env().filter(|_| !arguments.contains(&"--runtime")) {
             command.arg(format!("--runtime={driver}"));

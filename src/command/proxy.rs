@@ -20,6 +20,9 @@ const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// Clients stay connected while their sessions move. The proxy logs to standard error, reloads its configuration file
 /// and certificates on SIGHUP, and stops on SIGTERM or SIGINT.
+///
+/// Give the members a PROXY protocol port, or raise their maxClientCnxns. Build Curator clients with
+/// ensembleTracker(false), or they may bypass the proxy.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper proxy --listen 0.0.0.0:2181 --server one.example:2181,two.example:2181,three.example:2181

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
+use net::conn::Connection;
 use rustls::{ClientConfig, ServerConfig};
 use tls::settings::{ClientAuth, TlsRules};
 
@@ -16,12 +17,21 @@ use crate::options::{Flags, Options};
 
 /// The most threads that the proxy starts by default. Each has its own health connections.
 const THREADS_DEFAULT_MAX: usize = 4;
+/// By default, buffers get the available memory divided by this. The rest is for sessions, watches, TLS and the kernel's
+/// socket buffers, which count towards a container's limit too.
+const MEMORY_DIVISOR: u64 = 4;
+/// The upper bound of that default.
+const BUFFER_BYTES_DEFAULT_MAX: u64 = 1 << 30;
+/// The size of a socket buffer where memory is scarce. The kernel would let those of a slow reader grow to several MiB.
+const SOCKET_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The settings of a proxy.
 pub struct Config {
     flags: Flags,
     file: Option<PathBuf>,
     pub(crate) options: Options,
+    /// `--max-buffer-bytes`, or its default.
+    pub(crate) buffer_bytes_max: usize,
     /// TLS towards clients: for most clients, and for those that support only slow key exchanges.
     secure: Option<[Arc<ServerConfig>; 2]>,
     /// TLS towards members.
@@ -72,8 +82,18 @@ impl Config {
         let member_tls = options.tls.as_deref().map(|trusted| {
             tls::files::client(trusted, options.tls_key.as_deref(), options.tls_password_file.as_deref()).map(Arc::new)
         });
+        let default = || (tuning::cgroup::memory_bytes() / MEMORY_DIVISOR).min(BUFFER_BYTES_DEFAULT_MAX);
+        let buffer_bytes_max = options.max_buffer_bytes.unwrap_or_else(default) as usize;
         let ensemble = EnsembleChoice::default();
-        Ok(Config { secure: secure(&options)?, member_tls: member_tls.transpose()?, ensemble, flags, file, options })
+        Ok(Config {
+            secure: secure(&options)?,
+            member_tls: member_tls.transpose()?,
+            buffer_bytes_max,
+            ensemble,
+            flags,
+            file,
+            options,
+        })
     }
 
     /// Returns the number of threads that serve clients.
@@ -93,6 +113,13 @@ impl Config {
             pipelines_writes: options.pipeline_writes,
             requires_extension: options.tls_key.is_some() && !options.share_identity,
             watch_bytes_max: options.max_watch_bytes,
+        }
+    }
+
+    /// Limits the kernel's buffers for a new connection, unless memory is plentiful. That slows down distant peers.
+    pub(crate) fn limit_socket_buffers(&self, connection: &Connection) {
+        if (self.buffer_bytes_max as u64) < BUFFER_BYTES_DEFAULT_MAX {
+            connection.limit_socket_buffers(SOCKET_BUFFER_BYTES);
         }
     }
 

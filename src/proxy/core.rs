@@ -21,8 +21,11 @@ use std::rc::Rc;
 use client::balance::Policy;
 use ids::Millis;
 
+pub(crate) use frames::REPLY_HEADER_LEN;
 pub use fuzz::fuzz_proxy_session;
+pub(crate) use health::CONFIG_PATH;
 pub use health::Status;
+pub(crate) use pool::Capacity;
 pub use pool::{Action, EnsembleChoice, MemberReport, Pool};
 pub use session::{Offer, Session};
 pub use stats::{CloseReason, MoveCause, Stats};

@@ -51,6 +51,7 @@ impl Dialer {
         };
         let timeout = if header.addresses.is_some() { CONNECT_TIMEOUT } else { CHECK_CONNECT_TIMEOUT };
         let connection = self.connect(&address, timeout).await?;
+        config.limit_socket_buffers(&connection);
         if has_header {
             connection.outbox().raw(&header.encode());
         }

@@ -35,6 +35,7 @@ pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permi
         return worker.reject(Some(address), Rejection::AddressConnections, None);
     }
     worker.counters.borrow_mut().accepted += 1;
+    worker.config().limit_socket_buffers(&client);
     let greeting = Box::pin(greet(Rc::clone(worker), client, is_secure));
     let task = async move {
         let Some(mut relay) = greeting.await else { return };

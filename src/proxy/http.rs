@@ -2,7 +2,7 @@
 //!
 //! Invariant: a request costs each serving thread one report.
 
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -35,16 +35,22 @@ pub struct Monitored {
     pub is_stopping: AtomicBool,
 }
 
-/// Serves the port until the process exits.
-pub fn start(listener: TcpListener, monitored: Arc<Monitored>) -> io::Result<()> {
-    listener.set_nonblocking(true)?;
+/// Listens on the first of `addresses` that works, and serves it until the process exits.
+pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<()> {
+    let mut listener = Err(io::Error::other("the host name has no address"));
+    for address in addresses {
+        listener = listener.or_else(|_| net::listener::bind_std(*address));
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
+    let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener?) })?;
     let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
     thread::Builder::new().name("http".to_owned()).spawn(move || runtime.block_on(accept)).map(drop)
 }
 
-async fn serve(stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
+async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
+    if http_server::skip_proxy_header(&mut stream, IDLE_TIMEOUT).await.is_err() {
+        return;
+    }
     let monitored = &*monitored;
     let answer =
         |request: Request<_>| async move { response(monitored.answer(request.method(), request.uri().path()).await) };

@@ -7,10 +7,11 @@
 //! - [`service`] starts, reloads and stops the threads. Each runs an `event_loop` with a `worker`'s state, and shares
 //!   only the connection counts of `admission` and the ensemble id with the others.
 //! - A client's task starts in `greeting` and continues in `relay`, on its `sockets`.
-//! - `memory` bounds the buffers of all clients.
+//! - `memory` bounds the buffers of all clients, and `long_reply` holds the largest of them.
 //! - `link` is a connection to a member, which `dialer` opens with an address from `resolver`.
 //! - `members` derives the member list from the ensemble's configuration.
 //! - `http` serves `metrics` and the probes.
+//! - `warnings` logs mistakes in the setup of members and clients.
 
 mod admission;
 pub mod config;
@@ -20,6 +21,7 @@ mod event_loop;
 mod greeting;
 mod http;
 mod link;
+mod long_reply;
 mod members;
 mod memory;
 mod metrics;
@@ -28,4 +30,5 @@ mod port_check;
 mod relay;
 pub mod service;
 mod sockets;
+mod warnings;
 mod worker;

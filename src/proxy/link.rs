@@ -32,10 +32,11 @@ pub enum LinkEvent {
     Received,
 }
 
-/// Appends a frame that is given in parts, without its length prefix.
-pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]]) {
+/// Appends a frame that is given in parts, without its length prefix. The pieces of `rest` follow, and are not copied.
+pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>) {
     let mut frame = outbox.frame();
     parts.iter().for_each(|part| frame.writer().raw(part));
+    rest.into_iter().for_each(|piece| frame.shared_raw(&piece.into()));
     frame.finish();
 }
 
@@ -48,7 +49,7 @@ impl Link {
     pub fn send(&mut self, parts: &[&[u8]]) {
         match &mut self.0 {
             None => {}
-            Some(State::Open(connection)) => queue_frame(&mut connection.outbox(), parts),
+            Some(State::Open(connection)) => queue_frame(&mut connection.outbox(), parts, Vec::new()),
             Some(State::Dialing(_, queued)) => {
                 let body = parts.concat();
                 queued.extend((body.len() as u32).to_be_bytes().into_iter().chain(body));

@@ -94,6 +94,11 @@ impl Membership {
         list
     }
 
+    /// Returns whether the configuration has client addresses, which clients may then connect to.
+    pub fn has_client_addresses(&self) -> bool {
+        self.specs().any(|spec| spec.client.is_some())
+    }
+
     fn specs(&self) -> impl Iterator<Item = &MemberSpec> {
         self.newest.iter().flat_map(|config| config.members().values())
     }

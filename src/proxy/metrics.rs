@@ -53,6 +53,7 @@ pub struct Report {
     pub stats: Stats,
     pub members: Vec<MemberReport>,
     pub buffer_bytes: usize,
+    pub buffer_bytes_max: usize,
 }
 
 /// The numbers that belong to no thread.
@@ -80,6 +81,7 @@ pub fn text(threads: &[Report], totals: &Totals) -> String {
     out.family("connections", "Open client connections", connections);
     out.single("max_connections", "The limit of client connections", totals.connections_max as u64);
     out.single("buffer_bytes", "Memory in large client buffers", sum(&|it| it.buffer_bytes as u64));
+    out.single("max_buffer_bytes", "The limit of memory in client buffers", sum(&|it| it.buffer_bytes_max as u64));
     out.single("connections_total", "Accepted client connections", sum(&|it| it.counters.accepted));
     out.single("requests_total", "Frames received from clients", sum(&|it| it.stats.requests));
     out.single(

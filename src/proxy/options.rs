@@ -3,10 +3,10 @@
 //! Each setting is defined once, as a field of [`Options`]. An entry of the file is converted to the flag of the same
 //! name, so both have the same syntax, bounds and defaults.
 
+mod values;
+
 use std::error::Error as _;
 use std::ffi::OsString;
-use std::fmt::Display;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -15,19 +15,19 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, ValueEnum, value_parser};
 use client::balance::{POLICIES, Policy};
 use client::connect_string::Address;
-use output::duration;
 use runtime::Driver;
 use toml::{Table, Value};
 
 use crate::core::Settings;
+use values::{bytes, client_listen, is_port_only, metrics_listen, millis};
 
 const WEIGHT_MAX: u32 = 1000;
 
 // clap would show a doc comment as the description of the command.
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
 pub(crate) struct Options {
-    /// Accept plaintext clients on this address, such as 0.0.0.0:2181.
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Accept plaintext clients on this address, such as 0.0.0.0:2181. The host defaults to 0.0.0.0.
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = client_listen)]
     pub listen: Option<Address>,
     /// Client addresses of the members. A weight is between 1, the default, and 1000.
     #[arg(long, value_name = "HOST:PORT[=WEIGHT],...", value_delimiter = ',')]
@@ -43,7 +43,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "WHEN", default_value = "auto")]
     pub proxy_protocol: ProxyProtocol,
     /// Serve /metrics, /live and /ready over HTTP on this address.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = metrics_listen)]
     pub metrics_listen: Option<Address>,
     /// Number of threads that serve clients. [default: half of the CPUs, between 1 and 4]
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=64))]
@@ -72,8 +72,8 @@ pub(crate) struct Options {
     /// disconnected.
     #[arg(long, help_heading = "Moving sessions")]
     pub pipeline_writes: bool,
-    /// The most memory for tracking one session's watches. A session with more watches cannot move.
-    #[arg(long, value_name = "BYTES", help_heading = "Moving sessions")]
+    /// The most memory for tracking one session's watches, as in 8MiB. A session with more watches cannot move.
+    #[arg(long, value_name = "BYTES", help_heading = "Moving sessions", value_parser = bytes::<usize>(0..=usize::MAX))]
     #[arg(default_value_t = Settings::default().watch_bytes_max)]
     pub max_watch_bytes: usize,
 
@@ -83,25 +83,25 @@ pub(crate) struct Options {
     /// The most connections from one IP address. 0 means no limit.
     #[arg(long, value_name = "N", help_heading = "Limits", default_value_t = 0)]
     pub max_connections_per_address: u32,
-    /// The longest request. Set it to the members' jute.maxbuffer.
-    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = value_parser!(u32).range(1024..=0x7fff_ffff))]
+    /// The longest request, as in 4MiB. Set it to the members' jute.maxbuffer.
+    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u32>(1024..=0x7fff_ffff))]
     #[arg(default_value_t = proto::frame::LEN_MAX_DEFAULT as u32)]
     pub max_request_bytes: u32,
-    /// The longest reply.
-    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = value_parser!(u32).range(1024..=0x7fff_ffff))]
+    /// The longest reply, as in 64MiB.
+    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u32>(1024..=0x7fff_ffff))]
     #[arg(default_value_t = 64 << 20)]
     pub max_reply_bytes: u32,
-    /// The most memory for the buffers of all clients. Above it, the clients that hold the most are disconnected.
-    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = value_parser!(u64).range(1 << 20..))]
-    #[arg(default_value_t = 1 << 30)]
-    pub max_buffer_bytes: u64,
+    /// The most memory for the buffers of all clients, as in 256MiB. Near it, the clients that hold the most are
+    /// disconnected. [default: a quarter of the container's or host's memory, at most 1GiB]
+    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u64>(1 << 20..=u64::MAX))]
+    pub max_buffer_bytes: Option<u64>,
     /// Disconnect a client that reads none of its waiting replies for this long, as in 1m; a plain number is in ms.
     #[arg(long, value_name = "DURATION", help_heading = "Limits", value_parser = millis::<u32>(100..=u32::MAX))]
     #[arg(default_value_t = 30_000)]
     pub send_timeout_ms: u32,
 
     /// Accept TLS clients on this address.
-    #[arg(long, value_name = "HOST:PORT", help_heading = "TLS towards clients")]
+    #[arg(long, value_name = "[HOST:]PORT", help_heading = "TLS towards clients", value_parser = client_listen)]
     pub secure_listen: Option<Address>,
     /// File with the private key and certificate that clients see (PEM, PKCS12 or JKS).
     #[arg(long, value_name = "FILE", help_heading = "TLS towards clients")]
@@ -153,22 +153,14 @@ impl FromStr for Server {
 
     fn from_str(text: &str) -> Result<Server, String> {
         let (address, weight) = text.split_once('=').unwrap_or((text, "1"));
+        if is_port_only(address.trim()) {
+            return Err(format!("expected a host and a port, as in one.example:{}", address.trim()));
+        }
         let weight = weight.trim().parse().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
         Ok(Server {
             address: address.trim().parse::<Address>().map_err(|error| error.to_string())?,
             weight: weight.ok_or_else(|| format!("expected a weight between 1 and {WEIGHT_MAX}"))?,
         })
-    }
-}
-
-/// Returns a parser for a duration in whole milliseconds.
-fn millis<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
-where
-    T: TryFrom<i64> + PartialOrd + Display + Clone,
-{
-    move |text| {
-        let ms = T::try_from(duration::to_millis(duration::millis(text)?)).ok().filter(|ms| range.contains(ms));
-        ms.ok_or_else(|| format!("expected a duration from {} ms to {} ms", range.start(), range.end()))
     }
 }
 

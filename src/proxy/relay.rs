@@ -14,17 +14,20 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures_lite::future;
 use ids::Millis;
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
 use proto::frame::HEADER_LEN;
+use proto::jute::encode;
 
 use crate::core::{self, Links, Offer, Session, SessionKey};
 use crate::link::LinkEvent;
-use crate::memory;
+use crate::long_reply::LongReply;
 use crate::metrics::Rejection;
 use crate::sockets::Sockets;
 use crate::worker::{Notice, Worker};
+use crate::{memory, warnings};
 
 /// The longest handshake of a client, in bytes.
 const HANDSHAKE_LEN_MAX: usize = 1024;
@@ -48,6 +51,8 @@ pub struct Relay {
     sockets: Sockets,
     from_client: ReceiveBuffer,
     from_member: ReceiveBuffer,
+    /// The incomplete reply that `from_member` continues.
+    long_reply: Option<Box<LongReply>>,
     /// Whether the first frame in `from_client` is complete, and must wait.
     is_held_back: bool,
     /// Whether the session has taken the client's handshake.
@@ -87,6 +92,7 @@ impl Relay {
             sockets,
             from_client: inbox,
             from_member,
+            long_reply: None,
             is_held_back: false,
             has_handshake: false,
             is_drained: false,
@@ -118,10 +124,10 @@ impl Relay {
             End::ClientLeft => {
                 drop((client, from_client));
                 if let Some(member) = member.take() {
-                    member.finish(&mut from_member, linger).await;
+                    future::or(member.finish(&mut from_member, linger), worker.evicted(key)).await;
                 }
             }
-            End::SessionClosed => client.finish(&mut from_client, linger).await,
+            End::SessionClosed => future::or(client.finish(&mut from_client, linger), worker.evicted(key)).await,
             End::Abort(None) => {}
             End::Abort(Some(rejection)) => {
                 client.reset_on_drop();
@@ -140,10 +146,15 @@ impl Relay {
             None => {}
         }
         let mut is_busy = true;
-        for _ in 0..ROUNDS_MAX {
+        let rounds = if self.sockets.worker.is_out_of_memory() { 0 } else { ROUNDS_MAX };
+        for _ in 0..rounds {
             match self.round(cx, now) {
                 Ok(has_progressed) => is_busy = has_progressed,
-                Err(end) => return Poll::Ready(Some(end)),
+                Err(end) => {
+                    // The buffers stay while the connections linger.
+                    self.count_memory();
+                    return Poll::Ready(Some(end));
+                }
             }
             if !is_busy {
                 break;
@@ -175,7 +186,7 @@ impl Relay {
 
     fn receive_from_member(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
         if std::mem::take(&mut self.sockets.was_disconnected) {
-            self.from_member = self.sockets.worker.inbox();
+            (self.from_member, self.long_reply) = (self.sockets.worker.inbox(), None);
         }
         if self.sockets.unsent_to_client() >= OUTBOX_FULL_BYTES {
             return Ok(false);
@@ -205,8 +216,16 @@ impl Relay {
         let worker = Rc::clone(&self.sockets.worker);
         let len_max = worker.config().options.max_reply_bytes as usize;
         while !self.sockets.was_disconnected {
+            if self.long_reply.is_some() {
+                let Some(reply) = self.long_reply.take_if(|reply| reply.fill(&mut self.from_member)) else { break };
+                self.deliver_long_reply(*reply, now);
+                continue;
+            }
             match self.from_member.next_frame(len_max) {
-                Ok(None) => break,
+                Ok(None) => match LongReply::begin(&mut self.from_member, len_max) {
+                    None => break,
+                    begun => self.long_reply = begun,
+                },
                 Ok(Some(frame)) => {
                     let mut cx = core::Context { pool: &mut worker.pool.borrow_mut(), links: &mut self.sockets, now };
                     self.session.on_member_frame(frame.bytes(), &mut cx);
@@ -217,6 +236,12 @@ impl Relay {
             }
         }
         Ok(())
+    }
+
+    fn deliver_long_reply(&mut self, LongReply { header, pieces, .. }: LongReply, now: Millis) {
+        self.sockets.reply_rest = pieces;
+        self.with_session(now, |session, cx| session.on_member_frame(&encode(&header), cx));
+        self.sockets.reply_rest = Vec::new();
     }
 
     fn receive_from_client(&mut self, cx: &mut Context<'_>, now: Millis) -> bool {
@@ -258,6 +283,7 @@ impl Relay {
                 self.is_held_back = true;
                 break;
             }
+            warnings::check_frame(&worker, self.sockets.client.peer_addr().ip(), frame, !self.has_handshake);
             self.from_client.skip(HEADER_LEN + frame.len());
             (has_taken, self.has_handshake) = (true, true);
         }
@@ -326,7 +352,7 @@ impl Relay {
         self.is_held_back && self.from_client.bytes().len() >= INBOX_FULL_BYTES
     }
 
-    fn with_session(&mut self, now: Millis, handle: fn(&mut Session, &mut core::Context<'_>)) {
+    fn with_session(&mut self, now: Millis, handle: impl FnOnce(&mut Session, &mut core::Context<'_>)) {
         let worker = Rc::clone(&self.sockets.worker);
         handle(
             &mut self.session,
@@ -337,7 +363,8 @@ impl Relay {
     fn count_memory(&mut self) {
         let outboxes = [Some(&self.sockets.client), self.sockets.member.connection()];
         let outbox_bytes: usize = outboxes.into_iter().flatten().map(|it| it.outbox().held_bytes()).sum();
-        let inbox_bytes = self.from_client.held_bytes() + self.from_member.held_bytes();
+        let reply_bytes = self.long_reply.as_deref().map_or(0, LongReply::held_bytes);
+        let inbox_bytes = self.from_client.held_bytes() + self.from_member.held_bytes() + reply_bytes;
         let held_bytes = memory::counted(outbox_bytes + inbox_bytes + self.session.unanswered_bytes());
         if held_bytes != self.held_bytes {
             self.sockets.worker.update_memory(

@@ -2,7 +2,7 @@
 //!
 //! Invariant: [`Proxy::start`] returns only when every thread runs and every port is open.
 
-use std::net::TcpListener;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
@@ -16,8 +16,8 @@ use crate::config::Config;
 use crate::core::Stats;
 use crate::event_loop::{self, Message};
 use crate::http::{self, Monitored};
-use crate::port_check;
 use crate::worker::Worker;
+use crate::{port_check, warnings};
 
 /// File descriptors that are not available to clients: for the process and the metrics port, and for each thread's event
 /// loop, health connections and DNS lookups.
@@ -68,8 +68,7 @@ impl Proxy {
             proxy.start_thread(thread, on_exit.clone())?;
         }
         if let Some(address) = &proxy.config.options.metrics_listen {
-            let listener = event_loop::resolve(address).and_then(|all| TcpListener::bind(&*all));
-            let started = listener.and_then(|listener| http::start(listener, Arc::clone(&proxy.shared)));
+            let started = event_loop::resolve(address).and_then(|all| http::start(&all, Arc::clone(&proxy.shared)));
             started.map_err(|error| format!("cannot listen on {address} for HTTP: {error}"))?;
         }
         port_check::spawn(Arc::clone(&proxy.config), Arc::clone(&proxy.shared));
@@ -174,6 +173,8 @@ impl ProxyThread {
         let worker = Worker::new(config, shared.threads.len());
         let listeners =
             if index == 0 { event_loop::listen(&worker, &shared.admission, &shared.threads)? } else { Vec::new() };
+        let _capacity_check = (index == 0)
+            .then(|| runtime::spawn(warnings::watch_capacity(Rc::clone(&worker), Arc::clone(&shared.admission))));
         on_started();
         event_loop::run(worker, mailbox).await;
         for listener in listeners {

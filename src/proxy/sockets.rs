@@ -24,6 +24,8 @@ pub struct Sockets {
     pub is_established: bool,
     /// Whether sending to the client has failed.
     pub is_client_broken: bool,
+    /// While the session handles the header of a long reply, the rest of that reply.
+    pub reply_rest: Vec<Vec<u8>>,
 }
 
 impl Sockets {
@@ -38,6 +40,7 @@ impl Sockets {
             was_disconnected: false,
             is_established: false,
             is_client_broken: false,
+            reply_rest: Vec::new(),
         }
     }
 
@@ -51,7 +54,7 @@ impl Links for Sockets {
     fn send_to_client(&mut self, parts: &[&[u8]]) {
         self.is_established = true;
         if !self.is_client_broken {
-            queue_frame(&mut self.client.outbox(), parts);
+            queue_frame(&mut self.client.outbox(), parts, std::mem::take(&mut self.reply_rest));
         }
     }
 

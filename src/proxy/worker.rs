@@ -4,6 +4,7 @@
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -129,6 +130,7 @@ impl Worker {
             stats: pool.stats().clone(),
             members: pool.members().collect(),
             buffer_bytes: self.memory.borrow().total_bytes(),
+            buffer_bytes_max: self.buffer_bytes_max(),
         }
     }
 
@@ -139,6 +141,14 @@ impl Worker {
         let key = cause.unwrap_or(reason);
         if self.client_log.borrow_mut().on_failed(client.as_deref().unwrap_or_default(), key, self.now()) {
             tracing::warn!(client, cause, "closing a client's connection: {reason}");
+        }
+    }
+
+    /// Logs a warning about a client, unless it was logged recently. A whole fleet may have the same setup, so one client
+    /// stands for all.
+    pub fn warn(&self, client: IpAddr, text: &str) {
+        if self.client_log.borrow_mut().on_failed(text, "", self.now()) {
+            tracing::warn!(%client, "{text}");
         }
     }
 
@@ -174,9 +184,23 @@ impl Worker {
     pub fn update_memory(&self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
         let mut memory = self.memory.borrow_mut();
         memory.update(key, before_bytes, after_bytes);
-        while let Some(key) = memory.evict(self.config().options.max_buffer_bytes as usize / self.threads) {
+        while let Some(key) = memory.evict(self.buffer_bytes_max()) {
             self.notify(key, Notice::Evicted);
         }
+    }
+
+    /// Returns whether clients must wait until evicted ones have freed their memory.
+    pub fn is_out_of_memory(&self) -> bool {
+        self.memory.borrow().is_exhausted(self.buffer_bytes_max())
+    }
+
+    /// Completes when a client is evicted. Only that client's task is woken for it.
+    pub async fn evicted(&self, key: SessionKey) {
+        poll_fn(|_| if self.take_notice(key) == Some(Notice::Evicted) { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    fn buffer_bytes_max(&self) -> usize {
+        self.config().buffer_bytes_max / self.threads
     }
 
     fn notify(&self, key: SessionKey, notice: Notice) {

@@ -1,10 +1,12 @@
 //! `ringkeeper proxy`: forwarding, threads, signals and the metrics port. The submodules cover its limits, member list,
 //! settings and TLS. `kept_clients` covers failures of members under real clients.
 
+mod http_ports;
 mod identities;
 mod limits;
 mod members;
 mod settings;
+mod warnings;
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;

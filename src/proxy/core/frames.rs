@@ -15,6 +15,9 @@ pub const SYNC_XID: i32 = -9;
 /// The xid of its probes.
 pub const PROBE_XID: i32 = -10;
 
+/// A proxy's answer to another proxy's handshake. It is too short to be a ConnectResponse.
+pub const NOT_A_MEMBER: &[u8] = b"RNGKproxy";
+
 /// What it takes to open a session, or to resume it on another connection.
 #[derive(Clone)]
 pub struct Credentials {

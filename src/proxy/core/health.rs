@@ -10,7 +10,8 @@ use ids::Millis;
 use proto::jute::decode;
 use proto::opcode::OpCode;
 use proto::record::{
-    ConnectResponse, GetDataRequest, GetDataResponse, ProxyEnsemble, ProxyHello, ProxyWelcome, ReplyHeader, xid,
+    ConnectResponse, GetDataRequest, GetDataResponse, ProxyEnsemble, ProxyHello, ProxyLimit, ProxyWelcome, ReplyHeader,
+    xid,
 };
 use tree::code::Code;
 
@@ -27,7 +28,7 @@ pub const RETRY_PAUSE_MS: i64 = 250;
 /// The pause between handshakes with a member that requires authentication, or that belongs to another ensemble.
 const HANDSHAKE_INTERVAL_MS: i64 = 1_000;
 
-const CONFIG_PATH: &str = "/zookeeper/config";
+pub const CONFIG_PATH: &str = "/zookeeper/config";
 const CONFIG_XID: i32 = 1;
 
 /// The result of a member's health checks.
@@ -51,7 +52,9 @@ pub enum Output {
     Send(Vec<u8>),
     Disconnect,
     /// The member has accepted the session. ZooKeeper sends no welcome.
-    Welcome(Option<ProxyWelcome>, Option<ProxyEnsemble>),
+    Welcome(Option<ProxyWelcome>, Option<ProxyEnsemble>, Option<ProxyLimit>),
+    /// The address leads to a proxy.
+    NotAMember,
     /// The text of the ensemble's configuration.
     Config(String),
 }
@@ -170,13 +173,17 @@ impl HealthCheck {
     }
 
     fn on_handshake(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) -> Option<()> {
+        if frame == frames::NOT_A_MEMBER {
+            out.push(Output::NotAMember);
+            return None;
+        }
         let Some(credentials) = Credentials::granted(&decode::<ConnectResponse<'_>>(frame).ok()?) else {
             let has_expired = self.credentials.session_id != 0;
             self.credentials = Credentials::for_new_session(SESSION_TIMEOUT_MS);
             return has_expired.then(|| self.connect(now, out));
         };
         (self.credentials, self.link) = (credentials, Link::Open);
-        out.push(Output::Welcome(ProxyWelcome::find(frame), ProxyEnsemble::find(frame)));
+        out.push(Output::Welcome(ProxyWelcome::find(frame), ProxyEnsemble::find(frame), ProxyLimit::find(frame)));
         if self.requires_auth {
             self.on_answer_without_auth(prompt_ms, now, out);
         } else {

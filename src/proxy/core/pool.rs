@@ -6,6 +6,7 @@
 //!
 //! Invariant: a session is counted on exactly the member to which it has a connection.
 
+mod capacity;
 mod ensemble;
 mod sessions;
 
@@ -14,12 +15,13 @@ use std::rc::Rc;
 
 use client::balance::Balancer;
 use ids::Millis;
-use proto::record::ProxyEnsemble;
+use proto::record::{ProxyEnsemble, ProxyLimit};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::health::{HealthCheck, Output, Status};
 use super::{SessionKey, Settings, Stats, Target};
+pub(crate) use capacity::Capacity;
 pub use ensemble::EnsembleChoice;
 use ensemble::InitialCheck;
 
@@ -81,6 +83,10 @@ pub(super) struct Member {
     /// Whether the member keeps recent results and events.
     pub replays: bool,
     pub proxy_protocol_port: Option<u16>,
+    /// The limit that the member named in its last handshake.
+    limit: Option<ProxyLimit>,
+    /// Whether a proxy has answered at this address, and no member since.
+    is_proxy: bool,
     /// The ensemble that the member named in its last handshake. `None` before the first.
     ensemble: Option<ProxyEnsemble>,
     /// Whether that is not the proxy's ensemble, or may not be.
@@ -211,7 +217,9 @@ impl Pool {
                 Output::Send(frame) => self.actions.push_back(Action::Send(name, frame)),
                 Output::Disconnect => self.actions.push_back(Action::Disconnect(name)),
                 Output::Config(text) => self.members[at].config = Some(text),
-                Output::Welcome(welcome, ensemble) => {
+                Output::NotAMember => self.members[at].mark_as_proxy(),
+                Output::Welcome(welcome, ensemble, limit) => {
+                    (self.members[at].limit, self.members[at].is_proxy) = (limit, false);
                     self.on_welcome(&name, welcome);
                     self.members[at].ensemble = ensemble.or(Some(ProxyEnsemble::UNKNOWN));
                 }
@@ -285,6 +293,8 @@ impl Member {
             has_extension: None,
             replays: false,
             proxy_protocol_port: None,
+            limit: None,
+            is_proxy: false,
             ensemble: None,
             is_foreign: false,
             is_fallback: false,
@@ -303,17 +313,27 @@ impl Member {
     fn is_usable(&self, settings: &Settings) -> bool {
         let may_be_foreign = self.is_foreign || (self.is_fallback && self.ensemble.is_none());
         let lacks_extension = settings.requires_extension && self.has_extension == Some(false);
-        self.weight > 0 && !self.has_failed && !may_be_foreign && !lacks_extension
+        self.weight > 0 && !self.has_failed && !may_be_foreign && !lacks_extension && !self.is_proxy
     }
 
     fn target(&self) -> Target {
         Target { name: Rc::clone(&self.name), proxy_protocol_port: self.proxy_protocol_port }
     }
 
+    fn mark_as_proxy(&mut self) {
+        if !std::mem::replace(&mut self.is_proxy, true) {
+            tracing::error!(
+                member = &*self.name,
+                "not using an address that leads to a proxy, because only one proxy can move a session; list the \
+                 members themselves in --server"
+            );
+        }
+    }
+
     fn log_status(&self) {
         let (member, sessions) = (&*self.name, self.sessions.len());
         match self.check.status {
-            _ if self.is_foreign => {}
+            _ if self.is_foreign || self.is_proxy => {}
             Status::Unknown => {}
             Status::InStep => tracing::info!(member, "member is in step with a leader"),
             Status::Refusing => tracing::warn!(member, sessions, "member is down, has no leader, or is being drained"),

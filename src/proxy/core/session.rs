@@ -144,7 +144,8 @@ impl Session {
         offer
     }
 
-    /// Handles a frame from the member.
+    /// Handles a frame from the member. Of a reply to the client, the header is enough, if the driver appends the rest to
+    /// the frame that this call sends to the client.
     pub fn on_member_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.on_opened(frame, cx),

@@ -6,12 +6,14 @@ use std::process::Command;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use support::client::{Connection, Handshake, Received, Session};
+use support::ensemble;
+use support::namespace::{Kind, Namespace};
 use support::proxy::Proxy;
 use support::server::Settings;
 use support::wire::{Writer, frame, opcode};
 
 use super::identities::{Client, OTHER_ADDRESS, connect_from};
-use super::{BINARY, behind_proxy, get_request};
+use super::{BINARY, behind_proxy, get_request, on_a_follower};
 use crate::start;
 
 const MEGABYTE: usize = 1_000_000;
@@ -28,10 +30,20 @@ fn slow_reader(proxy: &Proxy, count: usize) -> Session {
     session
 }
 
-fn resident_kib(proxy: &Proxy) -> u64 {
+fn memory_kib(proxy: &Proxy, field: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", proxy.process_id())).expect("the process exists");
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("Linux reports it");
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux reports it");
     line.trim().trim_end_matches(" kB").parse().expect("a number")
+}
+
+/// Returns the most bytes that the kernel holds for one of the proxy's clients.
+fn longest_send_queue(proxy: &Proxy) -> usize {
+    let local_port = format!(":{:04X}", proxy.address().port());
+    let queue = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        usize::from_str_radix(fields.get(4)?.split_once(':')?.0, 16).ok().filter(|_| fields[1].ends_with(&local_port))
+    };
+    fs::read_to_string("/proc/net/tcp").expect("Linux has it").lines().filter_map(queue).max().unwrap_or(0)
 }
 
 #[test]
@@ -116,7 +128,7 @@ fn a_connection_without_a_handshake_is_closed() {
 fn a_slow_reader_holds_little_memory_and_loses_nothing() {
     let (_server, proxy) = behind_proxy(&["--send-timeout-ms=600000"]);
     let mut session = slow_reader(&proxy, 40);
-    proxy.wait_for("waiting replies", |proxy| proxy.metric("buffer_bytes") >= MEGABYTE as u64);
+    proxy.wait_for("waiting replies", |proxy| proxy.metric("buffer_bytes") >= 256 << 10);
     for _ in 0..40 {
         assert!(proxy.metric("buffer_bytes") < 6 * MEGABYTE as u64);
         assert!(session.receive_reply().expect("a reply").body.len() > MEGABYTE);
@@ -160,6 +172,47 @@ fn at_the_memory_limit_the_largest_holders_are_dropped() {
     assert!(proxy.metric("buffer_bytes") <= 4_000_000);
 }
 
+/// Regression: growing and copying the buffers of long replies took two to three times the limit.
+#[test]
+fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
+    let (_server, proxy) = behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=2", "--send-timeout-ms=1s"]);
+    let mut bystander = slow_reader(&proxy, 0);
+    let get = Writer::new().int(opcode::GET_DATA).byte(0).int(-1).raw(&get_request("/large")).done();
+    let four_megabytes = Writer::new().raw(&get.repeat(4)).int(-1).byte(1).int(-1).done();
+    let mut readers: Vec<_> = (0..40).map(|_| Session::open(proxy.address())).collect();
+    let before_kib = memory_kib(&proxy, "VmHWM:");
+    for session in &mut readers {
+        (0..4).for_each(|_| _ = session.send(opcode::MULTI_READ, &four_megabytes));
+    }
+    proxy.wait_for("the drops", |proxy| {
+        bystander.sync();
+        assert!(longest_send_queue(&proxy) < MEGABYTE, "a container's limit includes socket buffers");
+        proxy.metric("connections") == 1
+    });
+    let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
+    assert!(grown_mib <= 32 + 4 && proxy.sum("rejections_total", "memory") > 0, "{grown_mib} MiB");
+}
+
+#[test]
+fn the_default_memory_limit_is_a_quarter_of_the_containers() {
+    let script = "mount -t tmpfs limits /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir memory && \
+                  echo 268435456 | tee memory.max >memory/memory.limit_in_bytes";
+    let (container, server) = (Namespace::hold(Kind::Mount, script, &[]), start(Settings::new()));
+    let proxy =
+        Proxy::spawn(container.inside(&Command::new(BINARY)), &["--threads=2", "--server", &server.connect_string()]);
+    assert_eq!(proxy.metric("max_buffer_bytes"), 64 << 20);
+}
+
+#[test]
+fn a_session_moves_in_the_middle_of_a_long_reply() {
+    let (mut ensemble, proxy, follower) = on_a_follower(ensemble::Settings::new(), &[]);
+    let mut session = slow_reader(&proxy, 60);
+    let first = session.receive_reply().expect("a reply");
+    ensemble.kill(follower);
+    (1..60).for_each(|_| assert!(session.receive_reply().expect("a reply").body == first.body));
+    assert_eq!(proxy.metric("moves_total"), 1);
+}
+
 #[test]
 fn an_idle_client_takes_at_most_4_kib() {
     const CLIENTS: u64 = 1_000;
@@ -172,9 +225,9 @@ fn an_idle_client_takes_at_most_4_kib() {
         (0..count).map(|_| used(Session::open(proxy.address()))).collect()
     };
     let _first = open(200);
-    let before_kib = resident_kib(&proxy);
+    let before_kib = memory_kib(&proxy, "RssAnon:");
     let _idle = open(CLIENTS);
-    let bytes_each = resident_kib(&proxy).saturating_sub(before_kib) * 1024 / CLIENTS;
+    let bytes_each = memory_kib(&proxy, "RssAnon:").saturating_sub(before_kib) * 1024 / CLIENTS;
     println!("{bytes_each} bytes per idle client");
     assert!(bytes_each <= 4096, "{bytes_each} bytes");
 }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
 use ids::Millis;
-use proto::record::ProxyEnsemble;
+use proto::record::{ProxyEnsemble, ProxyLimit};
 use zab::origin::EnsembleId;
 
 use super::{Action, Member, Pool};
@@ -62,6 +62,8 @@ impl Pool {
     /// health check cannot vouch for that, because the member's name may have changed its address since.
     pub(in crate::core) fn accepts_answer(&mut self, name: &str, frame: &[u8], now: Millis) -> bool {
         let Some(at) = self.index_of(name) else { return true };
+        // A member can reload its limit while the health connection stays open.
+        self.members[at].limit = ProxyLimit::find(frame);
         if let Some(ensemble) = ProxyEnsemble::find(frame).filter(|named| self.members[at].ensemble != Some(*named)) {
             self.members[at].ensemble = Some(ensemble);
             self.review_ensemble(now);

@@ -6,7 +6,7 @@ use proto::jute::{decode, encode};
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyWelcome};
 
 use super::{Offer, Phase, Session};
-use crate::core::frames::Credentials;
+use crate::core::frames::{Credentials, NOT_A_MEMBER};
 use crate::core::portable::Portable;
 use crate::core::{CloseReason, Context};
 
@@ -26,7 +26,11 @@ pub struct Opening {
 impl Session {
     pub(super) fn open(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
         // A proxy's own handshake would circle forever if a member's address led back to that proxy.
-        let (Ok(request), None) = (decode::<ConnectRequest<'_>>(frame), ProxyHello::find(frame)) else {
+        let is_proxy = ProxyHello::find(frame).is_some();
+        if is_proxy {
+            cx.links.send_to_client(&[NOT_A_MEMBER]);
+        }
+        let (Ok(request), false) = (decode::<ConnectRequest<'_>>(frame), is_proxy) else {
             self.close(CloseReason::InvalidFrame, cx);
             return Offer::Taken;
         };

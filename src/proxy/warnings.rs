@@ -1,0 +1,94 @@
+//! Warns of mistakes in the setup of members and clients, which the proxy can notice but not correct.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use output::log_throttle::LogThrottle;
+use proto::record::ProxyHello;
+
+use crate::admission::Admission;
+use crate::core::{CONFIG_PATH, Capacity};
+use crate::options::ProxyProtocol;
+use crate::worker::Worker;
+
+/// How often the clients are compared with the members' capacity.
+const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The share of the capacity after a failure from which the clients are near it.
+const NEAR_PERCENT: usize = 80;
+/// The offset of the path in a read request, after the xid, the opcode and the path's length.
+const PATH_OFFSET: usize = 12;
+
+/// Warns if a client's frame shows that the client is a proxy, or that it may bypass this one.
+pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: bool) {
+    if is_handshake && ProxyHello::find(frame).is_some() {
+        worker.warn(client, "refusing a client that is a proxy itself; list the members in its --server");
+    } else if watches_config(frame) && worker.membership.borrow().has_client_addresses() {
+        worker.warn(
+            client,
+            "a client watches /zookeeper/config, and may bypass the proxy with the addresses there; in Curator, set \
+             ensembleTracker(false)",
+        );
+    }
+}
+
+/// Warns when the members' `maxClientCnxns` becomes known, and each time the clients get closer to it.
+pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
+    let (mut throttle, mut previous) = (LogThrottle::of_clients(), None);
+    loop {
+        runtime::sleep(CAPACITY_CHECK_INTERVAL).await;
+        let (by_thread, mode) = (admission.by_thread(), worker.config().options.proxy_protocol);
+        let capacity = worker.pool.borrow().capacity(by_thread.len(), mode == ProxyProtocol::Auto);
+        let Some(capacity) = capacity.filter(|_| mode != ProxyProtocol::Always) else { continue };
+        let (clients, safe_clients) = (by_thread.iter().sum::<usize>(), capacity.after_failure);
+        let usage = Usage::of(clients, capacity);
+        let is_news =
+            previous.replace((usage, safe_clients)).is_none_or(|(was, safe)| usage > was || safe != safe_clients);
+        if is_news && throttle.on_failed(&safe_clients.to_string(), usage.consequence(), worker.now()) {
+            tracing::warn!(
+                clients,
+                safe_clients,
+                "the members apply maxClientCnxns to the proxy's address, {}; raise it on each member, or let the proxy \
+                 use a ringkeeper.proxyProtocolPort",
+                usage.consequence()
+            );
+        }
+    }
+}
+
+fn watches_config(frame: &[u8]) -> bool {
+    matches!(frame.get(PATH_OFFSET..), Some([path @ .., 1]) if path == CONFIG_PATH.as_bytes())
+}
+
+/// How much of the members' capacity the clients use.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    Low,
+    Near,
+    AtRisk,
+    Full,
+}
+
+impl Usage {
+    fn of(clients: usize, capacity: Capacity) -> Usage {
+        if capacity.now.is_some_and(|now| clients >= now) {
+            Usage::Full
+        } else if clients > capacity.after_failure {
+            Usage::AtRisk
+        } else if clients * 100 >= capacity.after_failure * NEAR_PERCENT {
+            Usage::Near
+        } else {
+            Usage::Low
+        }
+    }
+
+    fn consequence(self) -> &'static str {
+        match self {
+            Usage::Low => "which limits the number of its clients",
+            Usage::Near => "and its clients are near that limit",
+            Usage::AtRisk => "so sessions will expire if a member stops",
+            Usage::Full => "and now refuse further sessions",
+        }
+    }
+}
