@@ -21,11 +21,12 @@ use proto::quorum::{RawPacket, encode_head, encode_tail, kind};
 use proto::record::ControlEnvelope;
 use tree::acl::Identity;
 use tree::digest::DigestCheck;
+use zab::leader::Priority;
 use zab::message::{Hello, Packet};
 use zab::origin::{DataOrigin, EnsembleId};
 
 /// The optional packets that this build understands.
-const EXTENSIONS: u32 = Capabilities::RELAYS_CONTROL | Capabilities::COMPARES_DIGESTS;
+const EXTENSIONS: u32 = Capabilities::RELAYS_CONTROL | Capabilities::COMPARES_DIGESTS | Capabilities::KNOWS_PRIORITY;
 
 /// The zxid of packets that do not refer to a transaction.
 const NO_ZXID: i64 = -1;
@@ -110,6 +111,8 @@ pub enum PeerPacket {
     DigestReport(DigestCheck),
     /// The leader reports that the learner's tree differs from a quorum's.
     Diverged,
+    /// A learner reports its leader priority. Sent only to a leader that announces [`Capabilities::KNOWS_PRIORITY`].
+    Priority(Priority),
 }
 
 /// Why a packet is invalid. Each message names the packet, so that the log shows what the peer sent.
@@ -256,6 +259,7 @@ fn from_learner(
         }
         kind::ACK => PeerPacket::Zab(Packet::Ack { zxid: parts.zxid }),
         kind::PAUSE => PeerPacket::Zab(Packet::Paused),
+        kind::PRIORITY => PeerPacket::Priority(Priority::new(parts.read(|data| jute::Reader::new(data).i32())?)),
         kind::DIGEST => {
             let (difference, since) = parts.read(|data| payload::decode_digest(data))?;
             let (difference, since) = (difference.cast_unsigned(), Zxid::from_wire(since));
@@ -460,6 +464,9 @@ fn outgoing(packet: &PeerPacket) -> Outgoing<'_> {
         PeerPacket::DigestReport(check) => Outgoing::bare(kind::DIGEST, check.zxid.to_wire())
             .with(|data| data.extend([check.difference, check.since.to_u64()].map(u64::to_be_bytes).as_flattened())),
         PeerPacket::Diverged => Outgoing::bare(kind::DIVERGED, NO_ZXID),
+        PeerPacket::Priority(priority) => {
+            Outgoing::bare(kind::PRIORITY, 0).with(|data| data.extend(priority.to_i32().to_be_bytes()))
+        }
     }
 }
 

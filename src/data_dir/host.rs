@@ -46,6 +46,8 @@ pub struct FixedLimits {
     pub log_part_bytes: usize,
     /// How long an election waits for a better vote after a quorum agrees.
     pub election_settle_ms: i64,
+    /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
+    pub priority_wait_ms: i64,
     /// An upper bound for `ringkeeper.resultBufferMb`.
     pub result_buffer_bytes_max: usize,
     /// How many threads load a state.
@@ -79,6 +81,7 @@ impl Host for OsHost {
             history_bytes: ZabLimits::default().kept_bytes,
             log_part_bytes: READ_MAX_BYTES,
             election_settle_ms: ElectionSettings::default().settle_ms,
+            priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: usize::MAX,
             load_threads: LoadThreads::Two,
             slice_halvings: 0,

@@ -117,6 +117,8 @@ names! {
         DigestMismatches = "digest_mismatches_count",
         /// Times that this member has replaced its damaged data with the leader's state.
         Heals = "self_heal_count",
+        /// Handovers that this member has started because another has a higher `ringkeeper.leaderPriority`.
+        PriorityHandovers = "priority_handover_count",
         /// Writes rejected because the disk is full.
         WritesRefusedNoSpace = "writes_refused_no_space_count",
         /// Writes that the leader rejected at `ringkeeper.dataMemoryMb`. Every member counts them.

@@ -63,6 +63,8 @@ pub struct Shared {
     is_damaged: AtomicBool,
     /// The sum of the differences between each frontend's digest and the leader's, modulo 2^64.
     pub digest_difference: AtomicU64,
+    /// The current value of `ringkeeper.leaderPriority`.
+    pub leader_priority: AtomicU8,
     /// The state of draining and rebalancing.
     pub shedding: Shedding,
     /// The limit on the size of the tree.
@@ -132,6 +134,7 @@ impl Shared {
             superseded_config: AtomicU64::new(0),
             is_damaged: AtomicBool::new(false),
             digest_difference: AtomicU64::new(0),
+            leader_priority: AtomicU8::new(1),
             shedding: Shedding::new(frontend_count),
             data_limit: DataLimit::default(),
         }

@@ -52,7 +52,7 @@ use tuning::{Plan, Role};
 
 use crate::frontend::four_letter::TRACE_MASK_DEFAULT;
 use crate::link::LinkSettings;
-use crate::link::configure::link_settings;
+use crate::link::configure::server_link_settings;
 use crate::link::links::Links;
 use crate::link::messages::{HeartbeatEnds, LinkEnds};
 use crate::log::backup_source::serve_log_ranges;
@@ -109,6 +109,8 @@ impl ExecutorContext {
         let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
         shared.data_limit = DataLimit::new(config.local.auto_data_limit_bytes(frontend_count, trees));
         shared.data_limit.set(added.data_limit_bytes);
+        shared.leader_priority = added.leader_priority.into();
+        let link_settings = |membership| server_link_settings(membership, added.observer_master_port);
         Ok(ExecutorContext {
             link: config.membership.as_ref().map(link_settings).transpose()?,
             has_peers: config.membership.is_some(),

@@ -130,7 +130,7 @@ impl Replica {
         let member = member.map(|parts| {
             db.snapshots().set_durable(db.announced());
             let driver = DriverState::new(&parts, Arc::clone(&shared), now);
-            Box::new((Member::new(parts, &db.tree().borrow(), shared.is_damaged(), now), driver))
+            Box::new((Member::new(parts, &db.tree().borrow(), &shared, now), driver))
         });
         let clients = Clients::new(Frontends::new(frontends), first_session, LocalSessionSet::new(rule, tick_ms));
         let (announcer, controls) = Default::default();

@@ -68,6 +68,7 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
     line(out, "", "quorum_size", ensemble.quorum_size);
     line(out, "", "current_epoch", ensemble.epoch);
     line(out, "", "leader_id", ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed()));
+    line(out, "", "leader_priority", ensemble.priority);
     line(out, "", "suspicions_count", ensemble.suspicions);
     line(out, "", "pending_syncs", ensemble.pending_syncs);
     let Some(uptime_ms) = ensemble.leads_for_ms else { return };
@@ -91,6 +92,9 @@ pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
         line(out, "", &name("lag_zxids"), member.lag_zxids);
         line(out, "", &name("lag_ms"), member.lag_ms);
         line(out, "", &name("last_seen_ms"), member.seen_ms);
+        if let Some(priority) = member.priority {
+            line(out, "", &name("leader_priority"), priority);
+        }
     }
 }
 
@@ -163,6 +167,7 @@ mod tests {
             quorum_size: 4,
             epoch: 1,
             leader: Some(Sid::new(1)),
+            priority: 1,
             suspicions: 0,
             left_behind: 0,
             pending_syncs: 0,

@@ -95,6 +95,8 @@ pub struct EnsembleStatus {
     pub epoch: u32,
     /// The leader, which may be this member.
     pub leader: Option<Sid>,
+    /// This member's configured leader priority.
+    pub priority: i32,
     /// How often this member has given up on another because it was silent or made no progress.
     pub suspicions: u64,
     /// The number of members that it disconnected as leader because they lagged too far to serve.
@@ -128,6 +130,8 @@ pub struct LearnerStatus {
     pub lag_ms: i64,
     /// Time since its last message, ms.
     pub seen_ms: i64,
+    /// Its leader priority, or -1 while it is draining. Unknown until it serves.
+    pub priority: Option<i32>,
 }
 
 /// The replication state of a member.
@@ -158,7 +162,8 @@ impl LearnerStatus {
         let state = MemberState::Down;
         let (is_joining, is_serving) = (false, false);
         let last = Zxid::ZERO;
-        LearnerStatus { sid, is_observer, is_joining, is_serving, state, last, lag_zxids: 0, lag_ms: 0, seen_ms: -1 }
+        let (lag_zxids, lag_ms, seen_ms, priority) = (0, 0, -1, None);
+        LearnerStatus { sid, is_observer, is_joining, is_serving, state, last, lag_zxids, lag_ms, seen_ms, priority }
     }
 }
 

@@ -123,6 +123,8 @@ pub(crate) struct Outcome {
     pub supporters: BTreeSet<Sid>,
     /// Whether it is known to run Ringkeeper.
     pub is_ringkeeper: bool,
+    /// Whether it is known to run ZooKeeper. Neither is known if its own vote has not arrived.
+    pub is_zookeeper: bool,
 }
 
 /// The state of an election in progress.
@@ -400,6 +402,11 @@ impl Election {
     /// Returns how the current leader won, unless it was designated.
     pub(crate) fn outcome(&self) -> Option<&Outcome> {
         self.outcome.as_ref()
+    }
+
+    /// Returns whether the current leader is known to run ZooKeeper.
+    pub(crate) fn has_elected_zookeeper(&self) -> bool {
+        self.outcome().is_some_and(|outcome| outcome.is_zookeeper)
     }
 
     /// Returns whether a looking server sent the vote that won the last election, in the same round.

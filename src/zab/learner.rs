@@ -173,6 +173,16 @@ impl Learner {
         self.stage == LearnerStage::Serving
     }
 
+    /// Returns whether a connection attempt is in progress.
+    pub(crate) fn is_dialling(&self) -> bool {
+        matches!(self.stage, LearnerStage::Connecting { retry_at: None, .. })
+    }
+
+    /// Returns whether this member has completed a step of joining, for which the leader may still lack a quorum.
+    pub(crate) fn awaits_quorum(&self) -> bool {
+        matches!(self.stage, LearnerStage::Greeting | LearnerStage::Promised | LearnerStage::Acked)
+    }
+
     /// Returns whether a handover is in progress, in which this member may become the leader.
     pub fn is_paused(&self) -> bool {
         self.is_paused

@@ -11,9 +11,11 @@
 mod damage;
 mod early_learners;
 mod fetch_backoff;
+mod first_contact;
 mod founding;
 mod newcomer;
 mod observer_delay;
+mod priority;
 mod reconfig;
 mod support;
 mod sync;
@@ -102,6 +104,8 @@ pub struct Peer {
     /// The last term could not truncate the log. This applies to the next term only.
     wants_snapshot: bool,
     fetch_backoff: fetch_backoff::FetchBackoff,
+    first_contact: first_contact::FirstContact,
+    handover_backoff: priority::HandoverBackoff,
     is_damaged: bool,
     /// The latest epoch that a voter is known to have promised.
     promised_elsewhere: Epoch,
@@ -143,6 +147,8 @@ impl Peer {
             must_reload: false,
             wants_snapshot: false,
             fetch_backoff: fetch_backoff::FetchBackoff::default(),
+            first_contact: first_contact::FirstContact::default(),
+            handover_backoff: priority::HandoverBackoff::default(),
             is_damaged: false,
             promised_elsewhere: Epoch::default(),
             successor: None,
@@ -235,6 +241,7 @@ impl Peer {
         match &mut self.mode {
             PeerMode::Leading(leader) => leader.on_packet(&mut self.history, link, packet, now, out),
             PeerMode::Learning(learner) if learner.link() == link => {
+                self.first_contact.cancel();
                 learner.on_packet(&mut self.history, self.epochs, packet, now, out);
             }
             PeerMode::Learning(learner) if !learner.is_paused() => {
@@ -419,7 +426,7 @@ impl Peer {
         }
     }
 
-    /// Starts a handover to the first of `candidates` that can lead, if this member leads and there is one.
+    /// Starts a handover to the best of `candidates` that can lead, if this member leads and there is one.
     pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) {
         if let PeerMode::Leading(leader) = &mut self.mode {
             leader.hand_over_to(candidates, now, out);
@@ -448,6 +455,7 @@ impl Peer {
                 Some(ZabEvent::LeftLeader { leader: learner.leader(), reason })
             }
             PeerMode::Leading(leader) => {
+                self.handover_backoff.named_at.take_if(|_| leader.is_active());
                 successor = leader.successor(&self.history, now, out);
                 let handed = successor.map(|successor| ZabEvent::HandsOver { successor });
                 handed.or(leader.resigned().map(|reason| ZabEvent::Resigns { reason }))
@@ -501,6 +509,7 @@ impl Peer {
             !matches!(action, Action::Stand(ServingState::Leading { .. } | ServingState::Learning { .. }))
         });
         self.successor = successor;
+        self.first_contact.cancel();
         // Without a PAUSE, forwarded client requests may have been lost.
         let mut keeps_clients = successor.is_some();
         match core::mem::replace(&mut self.mode, PeerMode::Settling) {

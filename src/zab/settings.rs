@@ -34,6 +34,8 @@ pub struct ZabLimits {
     /// The size in bytes of the cache of recent proposals, for members that are slightly behind. A quarter of this may
     /// be in flight to one learner.
     pub kept_bytes: usize,
+    /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
+    pub priority_wait_ms: i64,
 }
 
 impl Default for ZabLimits {
@@ -54,6 +56,7 @@ impl Default for ZabLimits {
             snap_syncs_max: 10,
             diff_syncs_max: 100,
             kept_bytes: 16 << 20,
+            priority_wait_ms: 10_000,
         }
     }
 }

@@ -62,6 +62,8 @@ pub mod kind {
     pub const DIGEST: i32 = 0x105;
     /// Ringkeeper extension, leader to learner: the learner's tree differs from a quorum's, and must be replaced.
     pub const DIVERGED: i32 = 0x106;
+    /// Ringkeeper extension, learner to leader: the learner's leader priority.
+    pub const PRIORITY: i32 = 0x107;
 
     /// Returns the name of a packet type, as ZooKeeper spells it where it defines one.
     pub const fn name(kind: i32) -> Option<&'static str> {
@@ -92,6 +94,7 @@ pub mod kind {
             CONTROL => "CONTROL",
             DIGEST => "DIGEST",
             DIVERGED => "DIVERGED",
+            PRIORITY => "PRIORITY",
             _ => return None,
         })
     }

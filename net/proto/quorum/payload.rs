@@ -14,6 +14,7 @@
 //! DISMISS                      session i64
 //! ENSEMBLE                     empty, or: decided u8, ensemble id i64
 //! DIGEST, from a learner       difference i64, since zxid i64
+//! PRIORITY                     priority i32, or -1 while draining
 //! ```
 //!
 //! Invariant: ZooKeeper ignores everything after the first 20 bytes of FOLLOWERINFO and OBSERVERINFO, so a Ringkeeper
@@ -58,6 +59,8 @@ impl Capabilities {
     pub const RELAYS_CONTROL: u32 = 8;
     /// The member understands DIGEST and DIVERGED.
     pub const COMPARES_DIGESTS: u32 = 16;
+    /// The member understands PRIORITY.
+    pub const KNOWS_PRIORITY: u32 = 32;
 
     /// Whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {

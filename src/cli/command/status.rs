@@ -19,7 +19,8 @@ use crate::top::table;
 
 /// Show each server's role, replication lag and size.
 ///
-/// The session count and disk usage are shown only if the server's 4lw.commands.whitelist includes mntr and dirs.
+/// The session count, leader priority and disk usage are shown only if the server's 4lw.commands.whitelist includes mntr
+/// and dirs.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 0 if every queried server is serving clients and is not draining, and with 1 otherwise. With a single server, it can be used as a health probe.
@@ -109,12 +110,15 @@ fn print_status(
     let last = answers.iter().flatten().map(|server| server.zxid).max().unwrap_or_default();
     let serves = |server: &ServerStats| !server.mode.is_empty() && !server.is_draining();
     let does_serve = answers.iter().all(|answer| answer.as_ref().is_ok_and(serves));
+    let mut head = vec!["server", "mode", "behind", "connections", "sessions", "nodes", "on disk", "version"];
+    let shows_priority = arguments.all && answers.iter().flatten().any(|server| priority(server).is_some());
+    head.extend(shows_priority.then_some("priority"));
     let mut rows = Vec::new();
     for (server, answer) in servers.iter().zip(&answers) {
         match answer {
             Ok(told) if arguments.json => outln!("{}", as_json(server, told, last)),
             Ok(told) if told.mode.is_empty() => rows.push(vec![server.to_string(), mode(told)]),
-            Ok(told) => rows.push(row(server, told, last)),
+            Ok(told) => rows.push(row(server, told, last)[..head.len()].to_vec()),
             Err(error) if arguments.json => {
                 outln!("{}", json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }));
             }
@@ -122,8 +126,7 @@ fn print_status(
         }
     }
     if !arguments.json {
-        let table =
-            table(&["server", "mode", "behind", "connections", "sessions", "nodes", "on disk", "version"], rows);
+        let table = table(&head, rows);
         // An error follows its row. In a cell, it would widen the column.
         let errors = answers.iter().map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
         let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
@@ -145,6 +148,11 @@ fn behind(server: &ServerStats, last: u64) -> Option<u64> {
     (server.zxid >> 32 == last >> 32).then_some(last - server.zxid)
 }
 
+/// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
+fn priority(server: &ServerStats) -> Option<u8> {
+    server.monitored.get("leader_priority")?.trim_end_matches(".0").parse().ok()
+}
+
 fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
     let sessions = server.monitored.get("global_sessions").cloned().unwrap_or_else(|| "-".to_owned());
     let disk = server.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
@@ -157,6 +165,7 @@ fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
         server.nodes.to_string(),
         disk,
         server.version.clone(),
+        priority(server).map_or_else(|| "-".to_owned(), |priority| priority.to_string()),
     ]
 }
 
@@ -165,6 +174,7 @@ fn as_json(address: &Address, server: &ServerStats, last: u64) -> serde_json::Va
         "server": address.to_string(),
         "mode": Some(&server.mode).filter(|mode| !mode.is_empty()),
         "draining": server.is_draining(),
+        "leader_priority": priority(server),
         "zxid": format!("{:#x}", server.zxid),
         "behind": behind(server, last),
         "connections": server.connections,

@@ -24,13 +24,13 @@ use crate::control::{self, ControlError, EFFECT_TIMEOUT_MS};
 
 Examples:
   ringkeeper transfer-leader --server one.example:2181 --auth digest:super:secret
-      Move leadership to the member with the least lag
+      Move leadership to the member with the highest priority and the least lag
   ringkeeper transfer-leader --server one.example:2181 --auth digest:super:secret --to 2 --dry-run
       Check whether member 2 can take over")]
 pub struct Arguments {
     #[command(flatten)]
     client: ClientArguments,
-    /// The server id of the new leader. By default, the leader chooses the member with the least lag.
+    /// The server id of the new leader. By default, the leader chooses by priority, and then by lag.
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]
     to: Option<i64>,
     /// Check the transfer, without changing anything.
@@ -81,7 +81,7 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
     client.sync("/").await?;
     let own_id = control::status(client, NO_MEMBER, 0).await?.id;
     let (mut draining, mut unchecked) = (Vec::new(), Vec::new());
-    // The leader does not know which members are draining.
+    // Earlier releases do not report a drain to their leader.
     for id in members::current(client).await?.voters().iter().map(|sid| sid.to_u64().cast_signed()) {
         if arguments.to.is_none_or(|to| to == id) {
             match control::status(client, id, 0).await {

@@ -109,11 +109,21 @@ fn extension_packets_round_trip() {
     }
 }
 
+#[test]
+fn a_priority_is_one_number_from_a_learner() {
+    let with = |data| RawPacket { kind: 0x107, zxid: 0, data: Some(Bytes::from_static(data)), identities: None };
+    for (priority, data) in [(Priority::new(100), &[0, 0, 0, 100][..]), (Priority::DRAINING, &[255; 4])] {
+        assert_eq!(raw(&encoded(&PeerPacket::Priority(priority))), with(data));
+        assert_eq!(from_raw(with(data), FromLearner), Ok(PeerPacket::Priority(priority)));
+        assert!(from_raw(with(data), FromLeader).is_err() && from_raw(with(&data[1..]), FromLearner).is_err());
+    }
+}
+
 /// A peer disconnects a member that sends it a packet of an unknown type.
 #[test]
 fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
     let leader = |is_ringkeeper| encoded(&PeerPacket::Zab(Packet::LeaderInfo { epoch: Epoch::new(7), is_ringkeeper }));
-    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(Capabilities(8 | 16)));
+    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(Capabilities(8 | 16 | 32)));
     assert_eq!(announced_capabilities(&raw(&leader(false))), None);
     let earlier_build = RawPacket { data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")), ..raw(&leader(true)) };
     assert_eq!(announced_capabilities(&earlier_build), Some(Capabilities(0)));

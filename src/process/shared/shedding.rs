@@ -90,7 +90,7 @@ impl Shedding {
         self.request_handover(Vec::new());
     }
 
-    /// Asks the replica to hand over leadership to the first of `successors` that can lead.
+    /// Asks the replica to hand over leadership to the first of the `successors` with the highest priority that can lead.
     pub fn request_handover(&self, successors: Vec<Sid>) {
         *self.successors.lock().unwrap_or_else(PoisonError::into_inner) = successors;
     }

@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use config::{Config, Purge};
@@ -205,6 +206,7 @@ impl<H: Host> Housekeeping<H> {
         loop {
             let added = reloads.next_added(&mut seen).await;
             self.shared.data_limit.set(added.data_limit_bytes);
+            self.shared.leader_priority.store(added.leader_priority, Ordering::Relaxed);
         }
     }
 

@@ -64,6 +64,7 @@ pub fn parts<H: Host>(
             snap_syncs_max: membership.snap_syncs_max as usize,
             diff_syncs_max: membership.diff_syncs_max as usize,
             kept_bytes: limits.history_bytes,
+            priority_wait_ms: limits.priority_wait_ms,
         },
         epochs,
         packet_limits: proto::quorum::Limits { data_len_max: membership.packet_data_max_bytes },

@@ -9,6 +9,7 @@ mod election_port;
 mod event_log;
 mod heartbeats;
 mod packets;
+mod priority;
 mod receiving;
 mod redial;
 mod sending;
@@ -48,6 +49,7 @@ use crate::link::messages::SocketId;
 use crate::mailbox::messages::{Committed, FromLog, ToLog};
 use election_port::ElectionPort;
 use heartbeats::Heartbeats;
+use priority::PriorityReport;
 use receiving::IncomingSnapshot;
 use redial::Redial;
 use sending::{LearnerTransfers, Progress};
@@ -63,6 +65,7 @@ const PIECE_TIMEOUT_MS: i64 = 10_000;
 pub struct DriverState {
     election: ElectionPort,
     heartbeats: Heartbeats,
+    priority: PriorityReport,
     redial: Redial,
     sending: LearnerTransfers,
     receiving: Option<IncomingSnapshot>,
@@ -88,6 +91,7 @@ impl DriverState {
         DriverState {
             election: ElectionPort::new(parts, now),
             heartbeats: Heartbeats::new(&parts.limits, now),
+            priority: PriorityReport::default(),
             redial: Redial::default(),
             sending: LearnerTransfers::default(),
             receiving: None,
@@ -148,6 +152,7 @@ impl Driver<'_> {
         self.retry_blocked();
         self.state.stats.log_changes(self.member, self.metrics, now);
         self.compare_digests(DigestPoll::on_tick);
+        self.state.priority.update(self.member);
         self.hand_over_if_due();
     }
 

@@ -11,6 +11,7 @@ mod reconfig;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use codec::members::read_config;
@@ -18,6 +19,7 @@ use codec::quorum::PeerPacket;
 use config::LocalSessions;
 use data_dir::snapshot::config_in_tree;
 use ids::{Millis, SessionId, Sid, Zxid};
+use process::shared::Shared;
 use process::signals::Stop;
 use runtime::clock::Now;
 use runtime::notify::Notify;
@@ -26,7 +28,7 @@ use tree::tree::Tree;
 use zab::config::{EnsembleConfig, MemberSpec};
 use zab::election::ElectionSettings;
 use zab::electorate::ConfigReader;
-use zab::leader::LearnerHandler;
+use zab::leader::{LAGGING_AFTER_MS, LearnerHandler, Priority};
 use zab::message::LinkId;
 use zab::origin::EnsembleId;
 use zab::outbox::{Action, Epochs, Outbox, ServingState};
@@ -42,9 +44,6 @@ use connections::QuorumConnections;
 const CLOCK_STEP_MAX_MS: i64 = 100;
 /// The zxid counter at which a leader starts a new epoch, long before the counter overflows.
 pub const ROLL_OVER_AT: u32 = 0xf000_0000;
-
-/// How long a member may be behind before it is reported as lagging, in ms.
-const LAGGING_AFTER_MS: i64 = 500;
 
 /// The settings of a member.
 pub struct MemberParts {
@@ -103,6 +102,7 @@ pub struct Member {
     /// This member's entry in the last configuration that had one. It listens on these addresses.
     own: MemberSpec,
     voters_min: usize,
+    shared: Arc<Shared>,
     pub(super) connections: QuorumConnections,
     /// Whether the last leader that greeted this member runs Ringkeeper.
     pub(super) is_leader_ringkeeper: bool,
@@ -114,7 +114,7 @@ pub struct Member {
 
 impl Member {
     /// Creates a member with its recovered tree.
-    pub(super) fn new(parts: MemberParts, tree: &Tree, is_damaged: bool, now: Millis) -> Member {
+    pub(super) fn new(parts: MemberParts, tree: &Tree, shared: &Arc<Shared>, now: Millis) -> Member {
         let MemberParts { me, election, limits, epochs, first_counter, new_id, may_begin, .. } = parts;
         let reader: Option<ConfigReader> = parts.is_dynamic.then_some(read_config);
         let committed = parts.committed.filter(|committed| committed.version() > parts.config.version());
@@ -133,7 +133,7 @@ impl Member {
             new_id,
             may_begin,
         });
-        if is_damaged {
+        if shared.is_damaged() {
             peer.start_damaged();
         }
         Member {
@@ -148,6 +148,7 @@ impl Member {
             own: parts.config.member(me).expect("the initial configuration contains this server").clone(),
             config: parts.config,
             voters_min: parts.voters_min,
+            shared: Arc::clone(shared),
             connections: QuorumConnections::new(parts.packet_limits, parts.link, parts.dial_timeout_ms),
             is_leader_ringkeeper: false,
             alarm: Rc::default(),
@@ -160,14 +161,26 @@ impl Member {
         &self.peer
     }
 
-    /// Opens the election and quorum ports.
+    /// Opens the ports for other members.
     pub(crate) fn open_ports(&self) {
         self.send_hosts_to_link();
         self.link().post(ToLink::Listen);
+        self.route_observers();
     }
 
     pub(super) fn me(&self) -> Sid {
         self.peer.me()
+    }
+
+    /// Returns the configured leader priority.
+    pub(super) fn priority(&self) -> Priority {
+        Priority::new(self.shared.leader_priority.load(Ordering::Relaxed).into())
+    }
+
+    /// Returns the priority that this member has as a successor.
+    pub(super) fn reported_priority(&self) -> Priority {
+        let priority = self.peer.priority_to_report(self.priority(), self.clock);
+        if self.shared.shedding.is_draining() { Priority::DRAINING } else { priority }
     }
 
     pub(super) fn link(&self) -> &Outlet<ToLink> {
@@ -215,7 +228,9 @@ impl Member {
     }
 
     pub(super) fn replace_standing(&mut self, standing: ServingState) -> ServingState {
-        std::mem::replace(&mut self.standing, standing)
+        let before = std::mem::replace(&mut self.standing, standing);
+        self.route_observers();
+        before
     }
 
     /// Returns the link to the leader, if this member is in sync with one.
@@ -284,6 +299,7 @@ impl Member {
                 lag_zxids,
                 lag_ms,
                 seen_ms: clock - handler.heard.to_i64(),
+                priority: handler.is_serving.then_some(handler.priority.to_i32()),
             }
         });
         status.collect()

@@ -195,7 +195,9 @@ impl Election {
         self.outcome = self.running.take().map(|running| {
             let votes = || running.established.iter().chain(&running.received);
             let supporters = votes().filter(|(_, counted)| counted.vote.is_for(leader)).map(|(sid, _)| *sid).collect();
-            Outcome { supporters, is_ringkeeper: votes().any(|(sid, counted)| *sid == leader && counted.is_ringkeeper) }
+            let own = || votes().filter(|(sid, _)| **sid == leader).map(|(_, counted)| counted);
+            let is_ringkeeper = own().any(|counted| counted.is_ringkeeper);
+            Outcome { supporters, is_ringkeeper, is_zookeeper: own().any(|counted| !counted.is_ringkeeper) }
         });
         out.push(ElectionAction::Elected { leader, vote, round: self.round });
         for asker in core::mem::take(&mut self.result_waiters) {

@@ -20,6 +20,7 @@ use crate::sync::SyncKind;
 
 use super::handover::RequestFlow;
 use super::lag::Lag;
+use super::priority::Priority;
 
 /// The maximum number of unanswered SYNC requests per learner.
 const SYNCS_MAX: usize = 1 << 16;
@@ -82,6 +83,10 @@ pub struct LearnerHandler {
     pub is_lagging: bool,
     /// Whether it still forwards its clients' requests.
     pub requests: RequestFlow,
+    /// The leader priority that it last reported.
+    pub priority: Priority,
+    /// Since when it has served without lagging or draining.
+    pub(super) steady_since: Option<Millis>,
     /// When a packet last arrived from it.
     pub heard: Millis,
     /// When it is pinged next.
@@ -129,6 +134,8 @@ impl LearnerHandler {
             is_serving: false,
             is_lagging: false,
             requests: RequestFlow::Open,
+            priority: Priority::DEFAULT,
+            steady_since: None,
             heard: now,
             ping_at: now,
             answers_pings: false,

@@ -1,4 +1,5 @@
-//! Leadership handover: a leader that is stopping, draining, or out of zxids names its successor to avoid an election.
+//! Leadership handover: a leader names its successor to avoid an election. It does so when it stops, is drained, runs out
+//! of zxids, or has a follower with a higher priority.
 //!
 //! 1. `hand_over` sends PAUSE to all Ringkeeper learners.
 //! 2. Each replies PAUSED after its last forwarded request.
@@ -13,6 +14,7 @@
 //! follows.
 
 use alloc::collections::BTreeSet;
+use core::cmp::Reverse;
 
 use ids::{Millis, Sid, Zxid};
 
@@ -64,21 +66,32 @@ impl Leader {
         }
     }
 
-    /// Starts a handover to the first of `candidates` that can lead. If none can, or if the Ringkeeper members are not a
-    /// quorum, the term continues.
-    pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) {
+    /// Starts a handover to the first of the `candidates` with the highest priority that can lead. If none can, or if the
+    /// Ringkeeper members are not a quorum, the term continues. Returns whether the handover has started.
+    pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) -> bool {
         let verifier = self.electorate.committed().verifier();
         let can_follow = |sid: Sid| {
             let is_able =
                 |handler: &LearnerHandler| handler.is_serving && handler.is_ringkeeper && !handler.is_observer;
             verifier.is_voter(sid) && self.handlers.values().any(|handler| handler.sid == sid && is_able(handler))
         };
-        let preferred = candidates.iter().copied().find(|sid| can_follow(*sid) && verifier.weight(*sid) > 0);
+        let able = |sid: &Sid| self.handlers.values().find(|handler| handler.sid == *sid && self.can_succeed(handler));
+        let best = candidates.iter().filter_map(able).min_by_key(|handler| Reverse(handler.priority));
+        let preferred = best.map(|handler| handler.sid);
         let has_quorum = verifier.is_quorum(|sid| sid == self.me || can_follow(sid));
-        if preferred.is_some() && has_quorum && self.is_active() && self.handing_over.is_none() {
+        let starts = preferred.is_some() && has_quorum && self.is_active() && self.handing_over.is_none();
+        if starts {
             self.hand_over(false, now, out);
             self.handing_over = self.handing_over.map(|started| HandOver { preferred, ..started });
         }
+        starts
+    }
+
+    /// Returns whether a learner can take over through a handover.
+    pub(super) fn can_succeed(&self, handler: &LearnerHandler) -> bool {
+        let verifier = self.electorate.committed().verifier();
+        let votes = !handler.is_observer && verifier.is_voter(handler.sid) && verifier.weight(handler.sid) > 0;
+        votes && handler.is_serving && handler.is_ringkeeper
     }
 
     /// Returns the successor once it is known. Call this after every input.
@@ -88,8 +101,7 @@ impl Leader {
         let is_paused = self.handlers.values().all(|handler| handler.requests != RequestFlow::Pausing);
         // On a slow link, syncs may not be confirmed in time. This member then repeats its own under the successor.
         let is_quiet = is_paused && !self.rounds.is_waiting();
-        let awaits_preferred =
-            self.handlers.values().any(|handler| Some(handler.sid) == preferred && handler.acked < self.committed);
+        let awaits_preferred = self.is_best_behind(self.named.or(preferred));
         if self.committed < history.last() || !(is_quiet && !awaits_preferred || is_late) {
             if is_late {
                 self.resigned = Some("the leadership handover timed out");
@@ -104,8 +116,15 @@ impl Leader {
         successor
     }
 
+    /// Returns whether waiting for acknowledgements would lead to a better successor.
+    fn is_best_behind(&self, preferred: Option<Sid>) -> bool {
+        let able = self.handlers.values().filter(|handler| self.can_succeed(handler));
+        let best = able.max_by_key(|handler| (Some(handler.sid) == preferred, handler.priority, handler.acked));
+        best.is_some_and(|handler| handler.acked < self.committed)
+    }
+
     /// Chooses a member that has everything on disk, provided that the members ready to follow it form a quorum. It is
-    /// the preferred one if possible, and otherwise the one with the highest sid.
+    /// the preferred one if possible, and otherwise the one with the highest priority, and then the highest sid.
     fn choose_successor(&self, leaves: bool, preferred: Option<Sid>) -> Option<Sid> {
         let verifier = self.electorate.committed().verifier();
         let votes = |handler: &&LearnerHandler| !handler.is_observer && verifier.is_voter(handler.sid);
@@ -116,12 +135,13 @@ impl Leader {
             voters.insert(self.me);
         }
         let leads = |handler: &&LearnerHandler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
-        let able = || ready().filter(leads).map(|handler| handler.sid);
+        let able = || ready().filter(leads);
         // Java members were already sent the designated leader, and follow it.
         if let Some(named) = self.named {
-            return able().find(|sid| *sid == named);
+            return able().any(|handler| handler.sid == named).then_some(named);
         }
-        able().max_by_key(|sid| (Some(*sid) == preferred, *sid)).filter(|_| verifier.contains_quorum(voters))
+        let best = able().max_by_key(|handler| (Some(handler.sid) == preferred, handler.priority, handler.sid));
+        best.map(|handler| handler.sid).filter(|_| verifier.contains_quorum(voters))
     }
 
     /// Ends the term. Closes all learner links, and sends HANDOVER to the learners that are ready for it.

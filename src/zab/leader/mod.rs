@@ -15,6 +15,7 @@ mod handler;
 mod handover;
 mod lag;
 mod origin;
+mod priority;
 mod promises;
 mod reconfig;
 mod rounds;
@@ -29,6 +30,7 @@ use ids::{Epoch, Millis, Sid, Zxid};
 
 pub use handler::{HandlerStage, LearnerHandler};
 pub use handover::RequestFlow;
+pub use priority::{LAGGING_AFTER_MS, Priority};
 pub use rounds::ROUND_MARK;
 
 use crate::electorate::Electorate;

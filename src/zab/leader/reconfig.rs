@@ -102,7 +102,7 @@ impl Leader {
     }
 
     /// Chooses the leader under the proposed configuration: this leader if possible, then a Ringkeeper member (which
-    /// supports handover), then the member that has acknowledged the most.
+    /// supports handover), then the highest priority, then the member that has acknowledged the most.
     fn designated(&self, at: Zxid) -> Sid {
         let proposed = self.electorate.proposed().expect("a configuration is proposed");
         let address = |config: &EnsembleConfig| config.member(self.me).map(|member| member.addresses.clone());
@@ -113,8 +113,8 @@ impl Leader {
             !handler.is_observer && handler.acked >= at && proposed.verifier().weight(handler.sid) > 0
         };
         let voters = self.handlers.values().filter(|handler| proposed.voters().contains(&handler.sid));
-        let best = voters.filter(can_lead).max_by_key(|handler| (handler.is_ringkeeper, handler.acked, handler.sid));
-        best.map_or(self.me, |handler| handler.sid)
+        let rank = |handler: &&LearnerHandler| (handler.is_ringkeeper, handler.priority, handler.acked, handler.sid);
+        voters.filter(can_lead).max_by_key(rank).map_or(self.me, |handler| handler.sid)
     }
 }
 

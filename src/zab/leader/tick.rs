@@ -47,6 +47,7 @@ impl Leader {
         }
         self.drop_silent(now, out);
         self.drop_laggards(history, now, out);
+        self.sample_steadiness(now);
         self.ping(history, now, out);
         if self.phase == Phase::Active {
             self.check_disk(history, now);
@@ -64,13 +65,13 @@ impl Leader {
 
     fn ping(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let last = history.last();
-        // Java does not expect a ping before NEWLEADER. Ringkeeper learners are always pinged, except while raw
+        // Java does not expect a ping before NEWLEADER. Ringkeeper learners are pinged earlier, except while raw
         // snapshot bytes are being sent on the link.
         let hears = |handler: &LearnerHandler| {
             handler.has_sent_new_leader || (handler.is_ringkeeper && handler.stage != HandlerStage::Snapshot)
         };
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| hears(handler)) {
-            if now >= handler.ping_at {
+            if now >= handler.ping_at && !handler.owes_reply(&self.limits, now) {
                 handler.ping_at = now.plus(handler.ping_interval_ms(&self.limits));
                 if handler.answers_pings {
                     handler.unanswered_since.get_or_insert(now);
@@ -201,6 +202,14 @@ impl Leader {
 }
 
 impl LearnerHandler {
+    /// Returns whether a Ringkeeper learner is late with its reply to LEADERINFO or NEWLEADER. It then gets no pings.
+    /// While it waits for its disk, it needs none. Once it has replied, they would keep it with a leader that can send
+    /// but not receive.
+    fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
+        let is_asked = self.stage == HandlerStage::Promising || (self.has_sent_new_leader && !self.has_taken);
+        self.is_ringkeeper && is_asked && since(self.heard, now) > limits.suspect_ms
+    }
+
     fn ping_interval_ms(&self, limits: &ZabLimits) -> i64 {
         if self.is_ringkeeper { limits.heartbeat_ms } else { limits.tick_ms / 2 }
     }

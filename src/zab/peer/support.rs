@@ -3,7 +3,8 @@
 //! A looking member joins a leader only if a quorum already follows it. An elected leader whose voters have restarted,
 //! died or changed their votes therefore never gets a quorum. Until it is active, it tracks which voters still support
 //! it. It resigns when they are no quorum and another voter is ready for a new election. Likewise, a learner stops
-//! waiting for LEADERINFO when its leader reports that it does not lead.
+//! waiting for LEADERINFO when its leader reports that it does not lead, and leaves a leader that keeps it waiting when
+//! it can elect another with the voters that are looking.
 //!
 //! Invariant: a leader never resigns here while its connected voters are a quorum, or while all voters that it has heard
 //! from support it, however slow the term is. A supporter that has not connected stops counting when it is unreachable,
@@ -25,7 +26,7 @@ use crate::vote::{ABSTAINING, Notification, PeerState};
 
 /// If a voter is still looking this many suspect timeouts after the election, only connected voters count as support.
 /// The others may have failed without closing their connections.
-const CONNECT_TIMEOUT_FACTOR: i64 = 4;
+pub(super) const CONNECT_TIMEOUT_FACTOR: i64 = 4;
 /// For how many suspect timeouts a leader that its voters have left abstains.
 const YIELD_TIMEOUT_FACTOR: i64 = 2;
 
@@ -42,13 +43,15 @@ enum Stance {
     Abstains,
 }
 
-/// The voters of this member's last election, if it won.
+/// The voters of this member's last election.
 #[derive(Debug, Default)]
 pub(super) struct Support {
     stances: BTreeMap<Sid, Stance>,
     connect_by: Millis,
     /// Whether a voter was still looking after `connect_by`.
     is_overdue: bool,
+    /// As a learner: when each looking voter was first and last heard.
+    looking: BTreeMap<Sid, (Millis, Millis)>,
     /// Until when this member abstains in favour of the others.
     yields_until: Option<Millis>,
 }
@@ -104,7 +107,42 @@ impl Peer {
                 let reason = "another voter is looking for a leader";
                 self.abandon_term(ZabEvent::LeftLeader { leader: learner.leader(), reason }, now, out);
             }
+            PeerMode::Learning(learner) if learner.is_dialling() || learner.awaits_quorum() => {
+                let leader = learner.leader();
+                // If the two are a quorum, then the leader is only slow.
+                if learner.is_dialling() || !self.electorate.is_quorum(|sid| sid == self.me || sid == leader) {
+                    self.join_looking_voters(leader, from, notification, now, out);
+                }
+            }
             _ => {}
+        }
+    }
+
+    /// Leaves an overdue `leader` if this member and the looking voters are a quorum. A leader that receives nothing
+    /// cannot notice that its voters have left.
+    fn join_looking_voters(
+        &mut self,
+        leader: Sid,
+        from: Sid,
+        notification: &Notification,
+        now: Millis,
+        out: &mut Outbox,
+    ) {
+        let is_looking = notification.state == PeerState::Looking && notification.vote.zxid != ABSTAINING;
+        let (looking, suspect_ms) = (&mut self.support.looking, self.limits.suspect_ms);
+        if !is_looking || !self.electorate.is_voter(from) {
+            looking.remove(&from);
+            return;
+        }
+        // A looking voter repeats its vote at doubling intervals. It sends nothing when it finds a leader.
+        looking.retain(|_, (first, last)| now <= last.plus(2 * (last.to_i64() - first.to_i64())).plus(suspect_ms));
+        looking.entry(from).or_insert((now, now)).1 = now;
+        // Every voter looks briefly when it starts.
+        let finds_none = |sid: Sid| looking.get(&sid).is_some_and(|(first, last)| *last >= first.plus(suspect_ms));
+        let can_elect = self.electorate.is_quorum(|sid| sid == self.me || finds_none(sid));
+        if can_elect && now >= self.support.connect_by && !self.abstains() && !self.election.has_elected_zookeeper() {
+            let reason = "joining it takes too long, and enough voters are looking for another leader";
+            self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
         }
     }
 

@@ -13,6 +13,7 @@ mod defects;
 mod handover;
 mod lag;
 mod newcomer;
+mod priority;
 mod reconfig;
 mod restored;
 mod rounds;

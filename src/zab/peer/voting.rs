@@ -43,6 +43,9 @@ impl Peer {
         self.election.designate(successor, self.history.last());
         self.election.announce(&mut votes);
         self.run_election_actions(votes, now, out);
+        if successor == self.me {
+            self.handover_backoff.named_at = Some(now);
+        }
         self.on_elected(successor, 0, now, out);
         let until = now.plus(self.limits.suspect_ms.saturating_mul(2));
         match &mut self.mode {
@@ -87,6 +90,9 @@ impl Peer {
             abstains: self.abstains(),
             rest_ms: rest_ms.max(pause_ms),
         };
+        if !self.election.has_elected_zookeeper() {
+            self.first_contact.start(&self.limits, now.plus(parts.rest_ms));
+        }
         let mut learner = Learner::new(parts, self.limits, now, out);
         if self.election.outcome().is_some_and(|outcome| outcome.is_ringkeeper) {
             // This call also records that the leader runs Ringkeeper, and is made only for that: the learner then expects

@@ -68,3 +68,20 @@ fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
         assert!((2..=8).contains(&handovers), "{handovers} handovers");
     });
 }
+
+#[test]
+fn a_preferred_member_with_a_stale_address_interrupts_the_ensemble_only_once() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 3, Settings { priorities: &[1, 1, 2], ..Settings::default() });
+        ensemble.restart(&[0, 1]);
+        let faults = [0, 1].map(|node| ensemble.inject(Fault::StaleDns { node, target: 2 }));
+        ensemble.restart(&[2]);
+        ensemble.run_for(16 * SECOND);
+        let before = ensemble.status();
+        assert!(before.iter().all(|server| server.is_serving), "{before:?}");
+        ensemble.run_for(30 * SECOND);
+        assert_eq!(ensemble.status(), before);
+        faults.into_iter().for_each(|fault| ensemble.lift(fault));
+        ensemble.wait_for("preferred leader", |servers| servers[2].leads);
+    });
+}

@@ -1,13 +1,16 @@
 //! Moves leadership at an operator's request: checks or chooses the successor, and starts the handover.
 //!
-//! Invariant: a request that the handover could only complete through an election is refused, and changes nothing.
+//! Invariant: a request that the handover could only complete through an election is refused, and changes nothing. So is
+//! one that the priorities would undo.
 
 use std::cmp::Reverse;
 
 use ids::Sid;
+use proto::quorum::payload::Capabilities;
 use proto::record::{ControlReply, NO_MEMBER};
 use runtime::clock::Now;
 use status::roles::{LearnerStatus, MemberState};
+use zab::leader::Priority;
 
 use super::{leader_id, wire_id};
 use crate::replica::member::Member;
@@ -35,6 +38,7 @@ pub fn plan(
     if !member.config().verifier().is_quorum(|sid| sid == member.me() || follows_handover(member, sid)) {
         return Err("too few Ringkeeper members are up: they must form a quorum for a handover".to_owned());
     }
+    check_priority(member, successor, draining)?;
     let others = member.peer().handlers().filter(|(_, handler)| !handler.is_ringkeeper);
     let zookeeper_members = others.map(|(_, handler)| wire_id(handler.sid)).collect();
     Ok(ControlReply::TransferLeader { leader, successor, epoch, zookeeper_members })
@@ -47,12 +51,12 @@ pub fn start(member: &mut Member, successor: i64, now: Now) {
     member.input(|peer, clock, out| peer.hand_over_to(&[Sid::new(successor.cast_unsigned())], clock, out));
 }
 
-/// Returns `wanted` if it can lead. If none is wanted, returns the member with the least lag, and then the highest id.
+/// Returns `wanted` if it can lead. If none is wanted, prefers the highest priority, the least lag, and the highest id.
 fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &[i64]) -> Result<i64, String> {
     let id = |status: &LearnerStatus| wire_id(status.sid);
     let mut candidates = member.members();
     candidates.retain(|status| !status.is_joining && (wanted == NO_MEMBER || id(status) == wanted));
-    candidates.sort_by_key(|status| (status.lag_zxids, Reverse(status.sid)));
+    candidates.sort_by_key(|status| (Reverse(status.priority), status.lag_zxids, Reverse(status.sid)));
     let mut reasons = Vec::new();
     for status in &candidates {
         match obstacle(member, status, draining.contains(&id(status))) {
@@ -72,6 +76,33 @@ fn choose_successor(member: &Member, wanted: i64, draining: &[i64], unchecked: &
             format!("there is no member {wanted}; the members are {}", ids.join(", "))
         }
     })
+}
+
+/// Fails if `successor` would hand over again, because another voter has a higher priority.
+fn check_priority(member: &Member, successor: i64, draining: &[i64]) -> Result<(), String> {
+    let learners = || member.peer().handlers().map(|(_, handler)| handler);
+    let Some((link, chosen)) = member.peer().handlers().find(|(_, handler)| wire_id(handler.sid) == successor) else {
+        return Ok(());
+    };
+    let acts_on_priority = member.connections.supports(link, Capabilities::KNOWS_PRIORITY)
+        && learners().all(|handler| handler.is_ringkeeper);
+    // The client has just seen that the successor is not draining, so such a report is outdated.
+    if !acts_on_priority || chosen.priority == Priority::DRAINING {
+        return Ok(());
+    }
+    let verifier = member.config().verifier();
+    let can_lead = |sid: Sid| verifier.is_voter(sid) && verifier.weight(sid) > 0 && !draining.contains(&wire_id(sid));
+    let serving = learners().filter(|handler| handler.is_serving).map(|handler| (handler.priority, handler.sid));
+    match serving.chain([(member.reported_priority(), member.me())]).filter(|(_, sid)| can_lead(*sid)).max() {
+        Some((priority, sid)) if priority > chosen.priority => Err(format!(
+            "member {successor} would hand over to member {id}, whose priority is higher ({} against {}); run \
+             `ringkeeper drain` on member {id}, or change ringkeeper.leaderPriority and reload the configuration",
+            priority.to_i32(),
+            chosen.priority.to_i32(),
+            id = wire_id(sid),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns why a member cannot take over.

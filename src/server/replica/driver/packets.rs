@@ -286,6 +286,7 @@ impl Driver<'_> {
                 self.compare_digests(|poll, member, own| poll.on_report(member, own, link, check))
             }
             PeerPacket::Diverged => self.replace_diverged_tree(),
+            PeerPacket::Priority(priority) => self.member.input(|peer, _, _| peer.on_priority(link, priority)),
         }
     }
 

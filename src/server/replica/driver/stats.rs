@@ -51,6 +51,7 @@ impl MemberStats {
             quorum_size: member.config().voters().len(),
             epoch: member.peer().epochs().current.to_u32(),
             leader: member.peer().leader(),
+            priority: member.priority().to_i32(),
             suspicions: self.suspicions,
             left_behind: self.left_behind,
             pending_syncs,

@@ -1,7 +1,8 @@
 //! Begins and ends a member's terms. This is the only place where the role changes.
 //!
-//! A leader hands over when it stops, is drained, or runs out of zxids. Ringkeeper members then keep their clients and
-//! hold their requests. If that fails, or the leader is lost, the clients wait for an election (`looking.rs`).
+//! A leader hands over when it stops, is drained, runs out of zxids, or has a follower with a higher priority.
+//! Ringkeeper members then keep their clients and hold their requests. If that fails, or the leader is lost, the clients
+//! wait for an election (`looking.rs`).
 //!
 //! Invariant: one member owns a session at any time, because the leader dismisses the previous owner when a session
 //! moves. The next leader can therefore trust each member's claim to its sessions.
@@ -16,7 +17,7 @@ use status::roles::Mode;
 use zab::origin::EnsembleId;
 use zab::outbox::ServingState;
 
-use super::Driver;
+use super::{Driver, priority};
 use crate::mailbox::messages::{ToFrontend, ToReplica};
 use crate::replica::clients::Clients;
 use crate::replica::clients::forwarded::ForwardedOp;
@@ -67,7 +68,7 @@ impl Driver<'_> {
         self.state.has_resigned = true;
     }
 
-    /// Starts a handover if a drain has asked for it, or the epoch is almost used up.
+    /// Starts a handover if a drain has asked for it, the epoch is almost used up, or a follower has a higher priority.
     pub(super) fn hand_over_if_due(&mut self) {
         let successors = self.state.shared.shedding.take_successors();
         if !successors.is_empty() && self.role.leads() {
@@ -76,6 +77,10 @@ impl Driver<'_> {
         if self.role.leads() && !self.role.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
             tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
             self.drive(|peer, clock, out| peer.hand_over(false, clock, out));
+        }
+        if self.role.leads() {
+            priority::hand_over_if_outranked(self.member, self.metrics);
+            self.run_actions();
         }
     }
 
@@ -107,6 +112,8 @@ impl Driver<'_> {
             (ServingState::HandingOver, ended) => self.on_leader_lost(false, ended),
             (ServingState::Leading { .. } | ServingState::Learning { .. }, ended) => {
                 assert!(ended.is_none(), "a term ends before the next one begins");
+                // The priority must precede the reply to a PAUSE, which may be the next packet.
+                self.state.priority.update(self.member);
                 let committed = self.member.peer().history().committed();
                 self.while_looking(|waiting| waiting.join(committed));
                 self.begin_term_if_applied();

@@ -226,3 +226,23 @@ fn a_voter_that_missed_its_demotion_is_not_counted() {
     world.settle();
     assert!(!world.nodes[&3].peer.has_quorum_of(&pair));
 }
+
+#[test]
+fn a_removed_leader_designates_the_highest_priority() {
+    let mut world = dynamic();
+    world.report_priority(2, 0);
+    world.change(1, "", "3");
+    world.settle();
+    assert_eq!(world.leader(), 1);
+}
+
+#[test]
+fn priority_moves_leadership_neither_to_a_joiner_nor_during_a_change() {
+    let mut world = dynamic();
+    world.join(4);
+    world.report_priority(4, 3);
+    assert_eq!(world.outranked_after(11_000), None);
+    world.report_priority(1, 2);
+    world.change(1, "server.4=h4:2888:3888:participant;2181", "");
+    assert_eq!([world.outranked_after(0), world.outranked_after(10)], [None, Some(4)]);
+}

@@ -4,6 +4,7 @@ use super::*;
 use crate::learner::{Learner, LearnerInit};
 
 mod abandoned;
+mod unanswered;
 
 /// Returns the parameters for member 1 following `leader`.
 pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerInit {

@@ -1,0 +1,37 @@
+//! Acts on this member's leader priority: a learner reports it, and a leader hands over to a voter with a higher one.
+
+use codec::quorum::PeerPacket;
+use metrics::{Counter, Metrics};
+use proto::quorum::payload::Capabilities;
+use zab::leader::Priority;
+use zab::message::LinkId;
+
+use crate::replica::member::Member;
+
+/// The priority that this member last reported, and the link of the leader that received it.
+#[derive(Default)]
+pub(super) struct PriorityReport(Option<(LinkId, Priority)>);
+
+impl PriorityReport {
+    /// Sends the priority to the leader, if either has changed.
+    pub(super) fn update(&mut self, member: &mut Member) {
+        let Some(link) = member.leader_link() else { return };
+        let priority = member.reported_priority();
+        let is_new = self.0.replace((link, priority)) != Some((link, priority));
+        if is_new && member.connections.supports(link, Capabilities::KNOWS_PRIORITY) {
+            member.connections.send(link, &PeerPacket::Priority(priority));
+        }
+    }
+}
+
+/// Starts a handover if a voter with a higher priority is ready to lead.
+pub(super) fn hand_over_if_outranked(member: &mut Member, metrics: &mut Metrics) {
+    let own = member.priority();
+    if let Some(successor) = member.input(|peer, clock, out| peer.hand_over_by_priority(own, clock, out)) {
+        tracing::info!(
+            successor = successor.to_u64(),
+            "handing over to a member with a higher ringkeeper.leaderPriority"
+        );
+        metrics.count(Counter::PriorityHandovers, 1);
+    }
+}

@@ -1,0 +1,63 @@
+//! Leader priority: which members should lead. It only chooses the successor in a handover, and never affects a vote.
+
+use ids::{Millis, Sid};
+
+use super::{Leader, LearnerHandler};
+use crate::message::LinkId;
+use crate::sync::SyncKind;
+
+/// How long a member may lack a proposal before it is lagging, in ms.
+pub const LAGGING_AFTER_MS: i64 = 500;
+
+/// A member's `ringkeeper.leaderPriority`. The member with the highest one should lead.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Priority(i32);
+
+impl Priority {
+    /// The priority of a learner that has not reported one.
+    pub const DEFAULT: Priority = Priority(1);
+    /// What a draining member reports. It is below every configured priority.
+    pub const DRAINING: Priority = Priority(-1);
+
+    /// Returns the priority with this number. Every negative number means draining.
+    pub fn new(number: i32) -> Priority {
+        Priority(number).max(Priority::DRAINING)
+    }
+
+    /// Returns the number.
+    pub const fn to_i32(self) -> i32 {
+        self.0
+    }
+}
+
+impl Leader {
+    pub(crate) fn on_priority(&mut self, link: LinkId, priority: Priority) {
+        if let Some(handler) = self.handlers.get_mut(&link) {
+            handler.priority = priority;
+        }
+    }
+
+    /// Returns the best voter above the priority `own` that has kept up for `wait_ms`. Returns `None` during a member
+    /// change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot transfer.
+    pub(crate) fn better_leader(&self, own: Priority, wait_ms: i64, now: Millis) -> Option<Sid> {
+        let is_harmed = |handler: &LearnerHandler| {
+            !handler.is_ringkeeper || (handler.sync_kind == Some(SyncKind::Snap) && !handler.has_taken)
+        };
+        if self.electorate.proposed().is_some() || self.handlers.values().any(is_harmed) {
+            return None;
+        }
+        let is_due = |handler: &&LearnerHandler| handler.steady_since.is_some_and(|since| now >= since.plus(wait_ms));
+        let better = self.handlers.values().filter(|handler| handler.priority > own && self.can_succeed(handler));
+        better.filter(is_due).max_by_key(|handler| (handler.priority, handler.sid)).map(|handler| handler.sid)
+    }
+
+    /// Records which learners keep up. Without writes a frozen learner has no lag, so silence is checked too.
+    pub(super) fn sample_steadiness(&mut self, now: Millis) {
+        for handler in self.handlers.values_mut() {
+            let is_silent = handler.unanswered_since.is_some_and(|since| now > since.plus(LAGGING_AFTER_MS));
+            let keeps_up = handler.answers_pings && !is_silent && handler.behind_ms(now) <= LAGGING_AFTER_MS;
+            let is_steady = keeps_up && handler.priority != Priority::DRAINING;
+            handler.steady_since = is_steady.then(|| handler.steady_since.unwrap_or(now));
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Automatic handovers to a voter with a higher leader priority.
+//!
+//! Invariant: the wait before such a handover outlasts the term and doubles each time, so a preferred member that keeps
+//! failing cannot cause constant elections.
+
+use ids::{Millis, Sid};
+
+use super::{Peer, PeerMode};
+use crate::leader::Priority;
+use crate::message::LinkId;
+use crate::outbox::Outbox;
+
+const WAIT_MAX_MS: i64 = 600_000;
+/// After this long without an automatic handover, the wait has its first value again.
+const RESET_AFTER_MS: i64 = 3_600_000;
+/// How long a member waives its priority after it has failed to take over. Stale DNS answers usually expire sooner.
+const WAIVED_MS: i64 = 60_000;
+
+/// This member's recent automatic handovers.
+#[derive(Debug, Default)]
+pub(super) struct HandoverBackoff {
+    /// The time of the last one, and the wait that preceded it.
+    last: Option<(Millis, i64)>,
+    /// When this member was named as the successor, unless it has led since.
+    pub named_at: Option<Millis>,
+}
+
+impl HandoverBackoff {
+    fn wait_ms(&self, first_ms: i64, now: Millis) -> i64 {
+        let recent = self.last.filter(|(at, _)| now < at.plus(RESET_AFTER_MS));
+        recent.map_or(first_ms, |(_, wait_ms)| wait_ms.saturating_mul(2).min(WAIT_MAX_MS))
+    }
+}
+
+impl Peer {
+    /// Returns the priority to report to the leader. It is at most the default after a handover to this member has failed:
+    /// that it can follow does not show that the others can reach it.
+    pub fn priority_to_report(&self, configured: Priority, now: Millis) -> Priority {
+        let has_failed = self.handover_backoff.named_at.is_some_and(|at| now < at.plus(WAIVED_MS));
+        if has_failed { configured.min(Priority::DEFAULT) } else { configured }
+    }
+
+    /// Records the priority that the learner on `link` has reported.
+    pub fn on_priority(&mut self, link: LinkId, priority: Priority) {
+        if let PeerMode::Leading(leader) = &mut self.mode {
+            leader.on_priority(link, priority);
+        }
+    }
+
+    /// Starts a handover if this member leads, and a voter above the priority `own` has kept up for long enough. Returns
+    /// that voter. Call this after each tick.
+    pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
+        let PeerMode::Leading(leader) = &mut self.mode else { return None };
+        let wait_ms = self.handover_backoff.wait_ms(self.limits.priority_wait_ms, now);
+        let successor = leader.better_leader(own, wait_ms, now)?;
+        if !leader.hand_over_to(&[successor], now, out) {
+            return None;
+        }
+        self.handover_backoff.last = Some((now, wait_ms));
+        self.after_input(now, out);
+        Some(successor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_doubles_up_to_ten_minutes_and_is_reset_after_an_hour() {
+        let (mut backoff, mut now) = (HandoverBackoff::default(), Millis::new(0));
+        for seconds in [10, 20, 40, 80, 160, 320, 600, 600] {
+            let wait_ms = backoff.wait_ms(10_000, now);
+            assert_eq!(wait_ms, seconds * 1000);
+            backoff.last = Some((now, wait_ms));
+            now = now.plus(3_599_999);
+        }
+        assert_eq!(backoff.wait_ms(10_000, now.plus(1)), 10_000);
+    }
+}

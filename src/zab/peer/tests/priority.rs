@@ -1,0 +1,91 @@
+//! Tests of the choice of a successor by priority, and of when a leader hands over by itself.
+
+use super::*;
+use crate::leader::Priority;
+use crate::message::Hello;
+
+impl World {
+    pub(super) fn report_priority(&mut self, sid: u64, priority: i32) {
+        let leader = self.leader();
+        let peer = &mut self.nodes.get_mut(&leader).unwrap().peer;
+        let link = peer.handlers().find(|(_, handler)| handler.sid == Sid::new(sid)).unwrap().0;
+        peer.on_priority(link, Priority::new(priority));
+    }
+
+    /// Lets time pass, and returns the member to which a leader with the default priority then starts a handover.
+    pub(super) fn outranked_after(&mut self, ms: i64) -> Option<u64> {
+        self.run(ms);
+        let mut successor = None;
+        self.act(self.leader(), |peer, now, out| successor = peer.hand_over_by_priority(Priority::DEFAULT, now, out));
+        successor.map(Sid::to_u64)
+    }
+
+    fn set_disk_running(&mut self, sid: u64, is_running: bool) {
+        self.nodes.get_mut(&sid).unwrap().is_disk_running = is_running;
+    }
+}
+
+#[test]
+fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
+    for (drains, lag_ms, successor) in [(false, 100, 1), (true, 100, 1), (false, 600, 2), (true, 600, 2)] {
+        let mut world = started(3);
+        world.report_priority(2, 0);
+        world.set_disk_running(1, false);
+        world.propose(1);
+        world.act(3, |peer, now, out| match drains {
+            true => peer.hand_over_to(&[Sid::new(2), Sid::new(1)], now, out),
+            false => peer.hand_over(true, now, out),
+        });
+        world.run(lag_ms);
+        world.set_disk_running(1, true);
+        world.settle();
+        assert_eq!(world.leader(), successor);
+    }
+}
+
+#[test]
+fn only_a_higher_priority_moves_leadership_and_the_highest_gets_it() {
+    let mut world = started(3);
+    assert_eq!(world.outranked_after(11_000), None);
+    world.report_priority(1, 3);
+    world.report_priority(2, 2);
+    assert_eq!([world.outranked_after(0), world.outranked_after(0)], [Some(1), None]);
+    world.settle();
+    assert_eq!(world.leader(), 1);
+}
+
+#[test]
+fn draining_lagging_or_silence_restarts_the_wait() {
+    let faults: [fn(&mut World); 3] = [
+        |world| world.report_priority(1, -1),
+        |world| {
+            world.set_disk_running(1, false);
+            world.propose(1);
+        },
+        |world| _ = world.down.insert(1),
+    ];
+    for fault in faults {
+        let mut world = started(3);
+        world.report_priority(1, 2);
+        assert_eq!(world.outranked_after(9_000), None);
+        fault(&mut world);
+        assert_eq!(world.outranked_after(1_000), None);
+        world.down.clear();
+        world.set_disk_running(1, true);
+        world.report_priority(1, 2);
+        world.settle();
+        assert_eq!([world.outranked_after(9_900), world.outranked_after(200)], [None, Some(1)]);
+    }
+}
+
+#[test]
+fn leadership_stays_while_a_zookeeper_member_is_connected() {
+    let mut world = started(3);
+    world.report_priority(1, 2);
+    let (link, sid, accepted_epoch) = (LinkId(99), Sid::new(4), Epoch::new(0));
+    let hello = Hello { sid, is_observer: true, accepted_epoch, config_version: 0, is_ringkeeper: false, origin: None };
+    world.act(3, |peer, now, out| peer.on_packet(link, Packet::Hello(hello), now, out));
+    assert_eq!(world.outranked_after(11_000), None);
+    world.act(3, |peer, now, out| peer.on_closed(link, now, out));
+    assert_eq!(world.outranked_after(0), Some(1));
+}
