@@ -37,7 +37,7 @@ impl LocalSettings {
     /// Returns what `ringkeeper.dataMemoryMb=auto` means for a server with these numbers of frontends and trees, in bytes.
     pub fn auto_data_limit_bytes(&self, frontends: usize, trees: usize) -> u64 {
         let others_mib = u64::from(self.connection_memory_mib) + u64::from(self.result_buffer_mib) * frontends as u64;
-        auto_data_mib(crate::build::memory::memory_bytes() >> 20, others_mib, trees as u64) << 20
+        auto_data_mib(tuning::cgroup::memory_bytes() >> 20, others_mib, trees as u64) << 20
     }
 }
 

@@ -17,7 +17,7 @@ mod auth;
 mod client_port;
 mod member_login;
 mod membership;
-pub(crate) mod memory;
+mod memory;
 mod proxy_protocol;
 mod sasl;
 mod segment;

@@ -69,6 +69,7 @@ pub const MEMBER: &[Gauge] = &[
     number("quorum_size", "Voting members in the ensemble."),
     number("current_epoch", "The last epoch whose history this member adopted."),
     number("leader_id", "The server id of the leader, or -1 if there is none."),
+    number("leader_priority", "This member's `ringkeeper.leaderPriority`."),
     number("suspicions_count", "How often this member gave up on another that was silent or made no progress."),
     number("pending_syncs", "Sync requests that are not answered yet."),
     number("observer_master_id", "The server id of the leader. Only observers report it."),
@@ -91,6 +92,7 @@ pub const LEADER: &[Gauge] = &[
     number("member_<id>_lag_zxids", "The number of transactions by which that member lags."),
     number("member_<id>_lag_ms", "The approximate age of the oldest transaction that the member lacks."),
     number("member_<id>_last_seen_ms", "The time since the last message from that member."),
+    number("member_<id>_leader_priority", "The leader priority of that member if it serves, or -1 while it drains."),
 ];
 
 /// Gauges with one value for each top-level znode that has quotas.

@@ -45,7 +45,8 @@ pub enum Ended {
 }
 
 /// Runs a server until it is stopped. `greeting` is printed once it is listening, and `settings` are shown on the admin
-/// port. If there is a `reloader`, SIGHUP reloads the configuration.
+/// port. They also supply the [`AddedSettings`], so pass those that were loaded with `config`.
+/// If there is a `reloader`, SIGHUP reloads the configuration.
 ///
 /// # Errors
 /// The server failed to start, or had to stop.

@@ -48,8 +48,7 @@ pub struct PrepSettings {
     /// `reconfigEnabled`: on a standalone server, it only changes the error code.
     pub reconfig_enabled: bool,
     /// Record a create2 inside a multi as a create. ZooKeeper 3.8.0 and 3.8.1 do not support create2 there: they stop
-    /// in the middle of the multi, and their tree diverges. The client then gets no stat for the operation, as with
-    /// those versions.
+    /// in the middle of the multi, and their tree diverges. The result still has the stat.
     pub create2_in_multi_as_create: bool,
     /// Reject writes that would crash a Java member. Set while the ensemble may contain one.
     pub spares_java: bool,

@@ -13,7 +13,6 @@ use crate::layouts::on_each_layout;
 use crate::start;
 
 const KEY: &str = "ringkeeper.dataMemoryMb";
-const SYSTEM_ERROR: i32 = -1;
 const SEQUENTIAL: i32 = 2;
 const BATCH: usize = 128;
 
@@ -52,7 +51,7 @@ fn the_limit_outlasts_a_restart_and_is_reloaded() {
         server.kill();
         server.restart();
         let mut session = Session::open(server.address());
-        assert_eq!(session.create("/more", &[0; 10_000], 0), Err(SYSTEM_ERROR), "{layout}");
+        assert_eq!(session.create("/more", &[0; 10_000], 0), Err(code::SYSTEM_ERROR), "{layout}");
 
         let text = fs::read_to_string(server.config_path()).unwrap();
         fs::write(server.config_path(), text.replace(&format!("{KEY}=1"), "")).unwrap();

@@ -14,6 +14,8 @@ use tree::tree::Tree;
 const WARN_PERCENT: u64 = 80;
 /// The share of `auto` above which it is suspended. The available memory differs a little between boots and hosts.
 const SUSPEND_PERCENT: u64 = 102;
+/// The same including the reserve for ephemerals.
+const SUSPEND_WITH_RESERVE_PERCENT: u64 = 112;
 
 /// The limit for one copy of the tree. The default is no limit.
 #[derive(Debug, Default)]
@@ -54,13 +56,18 @@ impl DataLimit {
         if let Some(bytes) = self.explicit() {
             return (bytes > 0).then_some(bytes);
         }
-        let is_above = |bytes| bytes * 100 > self.auto_bytes * SUSPEND_PERCENT;
-        let is_too_large = || is_above(tree.memory_bytes()) && is_above(tree.memory_bytes_without_reserve());
-        let is_suspended = self.is_auto_suspended.get_or_init(|| is_too_large().into());
+        let is_suspended = self.is_auto_suspended.get_or_init(|| self.exceeds_auto(tree).into());
         if is_suspended.load(Relaxed) && !self.is_near(tree) {
             is_suspended.store(false, Relaxed);
         }
         (!is_suspended.load(Relaxed)).then_some(self.auto_bytes)
+    }
+
+    /// Returns whether `tree` cannot have grown under `auto`.
+    fn exceeds_auto(&self, tree: &Tree) -> bool {
+        let is_above = |bytes, percent| bytes * 100 > self.auto_bytes * percent;
+        is_above(tree.memory_bytes(), SUSPEND_WITH_RESERVE_PERCENT)
+            || self.is_near(tree) && is_above(tree.memory_bytes_without_reserve(), SUSPEND_PERCENT)
     }
 
     #[inline]
@@ -88,6 +95,18 @@ mod tests {
         assert_eq!((limit.enforced(&large), limit.is_near(&large)), (None, true));
         assert_eq!(limit.enforced(&tree_of(8_000)), None, "it would reject writes almost at once");
         assert_eq!([limit.enforced(&small), limit.enforced(&large)], [Some(AUTO); 2]);
+    }
+
+    #[test]
+    fn the_reserve_suspends_auto_only_if_it_is_exceeded() {
+        let suspends = |tree: &Tree, percent| {
+            let limit = DataLimit::new(tree.memory_bytes() * 100 / percent);
+            limit.set(None);
+            limit.enforced(tree).is_none()
+        };
+        // A third of the empty tree is ACLs, which may use the reserve.
+        assert_eq!([110, 120].map(|percent| suspends(&tree_of(1), percent)), [false, true]);
+        assert_eq!([100, 110].map(|percent| suspends(&tree_of(20_000), percent)), [false, true]);
     }
 
     #[test]

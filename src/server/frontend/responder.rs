@@ -29,7 +29,7 @@ use super::pipeline::{Answer, LongReply, RequestContext, Turn};
 use super::read::listing::PendingListing;
 use super::read::multi_read::PendingMultiRead;
 use super::read::{Reading, TreeView, Unanswered};
-use super::reply::encode_result;
+use super::reply::{encode_result, restore_create2};
 use super::sizes::is_long_list;
 use super::watching::watcher;
 use crate::mailbox::messages::{Committed, ReplyTo};
@@ -138,6 +138,8 @@ impl Responder<'_> {
 
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
+        let restored = self.conn.pipeline.take_multi().and_then(|body| restore_create2(result, &body));
+        let result = restored.as_ref().unwrap_or(result);
         if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
             self.conn.reader.notify();
             self.stats.slow.on_write(*turn, committed, self.context, self.now);

@@ -131,14 +131,15 @@ fn shortened(path: &str) -> &str {
 struct RecentGrowth {
     /// The last one that changed is first.
     by_top: Vec<(Box<str>, i64)>,
-    halves_at: Option<Millis>,
+    /// The time of the last change, in half-lives.
+    period: i64,
 }
 
 impl RecentGrowth {
     fn add(&mut self, path: &str, bytes: i64, now: Millis) {
-        if self.halves_at.is_none_or(|at| now >= at) {
-            self.by_top.iter_mut().for_each(|(_, bytes)| *bytes /= 2);
-            self.halves_at = Some(now.plus(HALF_LIFE_MS));
+        let period = now.to_i64() / HALF_LIFE_MS;
+        if let passed @ 1.. = period - std::mem::replace(&mut self.period, period) {
+            self.by_top.iter_mut().for_each(|(_, bytes)| *bytes >>= passed.min(63));
         }
         // The root's own children are counted together.
         let top = path.bytes().skip(1).position(|byte| byte == b'/').map_or("/", |len| shortened(&path[..=len]));
@@ -169,7 +170,7 @@ mod tests {
     fn a_slow_leak_stands_out_among_busy_znodes_and_old_growth() {
         let mut growth = RecentGrowth::default();
         growth.add("/old/data", 1_000_000, Millis::new(0));
-        for minute in 0..200 {
+        for minute in 200..270 {
             let (busy, now) = (format!("/queue{minute}/item"), Millis::new(minute * 60_000));
             for (path, bytes) in [("/leak/a/b", 100), (&busy, 50_000), (&busy, -50_000)] {
                 growth.add(path, bytes, now);

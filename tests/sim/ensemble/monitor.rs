@@ -18,8 +18,8 @@ use server::monitor::Monitor;
 use server::replica::Replica;
 use server::replica::member::Member;
 use status::roles::Mode;
-use tree::tree::Tree;
-use tree::txn::Txn;
+use tree::tree::{CONFIG, Tree};
+use tree::txn::{Txn, TxnOp};
 use zab::outbox::Epochs;
 
 use super::machine::{Machine, Output};
@@ -48,6 +48,7 @@ pub struct ServerMonitor {
     divergence_percent: usize,
     is_standalone: bool,
     may_be_damaged: bool,
+    data_limit_bytes: u64,
     state: RefCell<State>,
 }
 
@@ -106,6 +107,7 @@ impl ServerMonitor {
     pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
         ServerMonitor {
             is_standalone: setup.deployment.is_standalone,
+            data_limit_bytes: setup.deployment.data_limit_bytes,
             may_be_damaged: contains(setup.damaged, machine.node),
             machine,
             operator: setup.operator.clone(),
@@ -278,6 +280,11 @@ impl Monitor for ServerMonitor {
 
     fn on_applied(&self, txn: &Txn, tree: &Tree) {
         assert_eq!(tree.last_zxid(), txn.zxid, "identical history: a frontend's tree is at another transaction");
+        if let (TxnOp::Create(_), limit @ 1..) = (&txn.op, self.data_limit_bytes) {
+            // Each member stores its own member list, whose changes are never rejected.
+            let list_len = tree.get(CONFIG).map_or(0, |node| node.stat().data_length as u64);
+            assert!(tree.memory_bytes() <= limit * 11 / 10 + 2 * list_len, "data limit: a create has exceeded it");
+        }
         self.state.borrow().check_digest(tree);
     }
 

@@ -4,9 +4,9 @@ use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::for_seeds;
+use sim::schedule::SECOND;
 
 const LIMIT: i64 = 1 << 20;
-const SYSTEM_ERROR: i32 = -1;
 const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
 const VALUE: &[u8] = &[7; 10_000];
@@ -17,21 +17,22 @@ fn leak(session: &mut Session, count: usize) -> i64 {
     let create = create.int(SEQUENTIAL).done();
     (0..count).for_each(|_| _ = session.send(opcode::CREATE, &create));
     let errors = (0..count).map(|_| session.receive_reply().expect("it stays connected").err);
-    errors.filter(|err| *err != code::OK).inspect(|err| assert_eq!(*err, SYSTEM_ERROR)).count() as i64
+    errors.filter(|err| *err != code::OK).inspect(|err| assert_eq!(*err, code::SYSTEM_ERROR)).count() as i64
 }
 
 #[test]
 fn a_leak_stops_at_the_limit_under_every_leader() {
     for_seeds(4, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&["ringkeeper.dataMemoryMb=1"]));
+        let mut ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::with(&["ringkeeper.dataMemoryMb=1"]));
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session(follower);
         session.create("/leak", b"", 0).unwrap();
         assert_eq!(leak(&mut session, 85), 0);
+        ensemble.run_for(SECOND);
         ensemble.assert_logged(follower, "near its memory limit");
         ensemble.assert_logged(follower, "/leak");
         let rejected = leak(&mut session, 40);
-        ensemble.wait_for_agreement();
+        ensemble.run_for(SECOND);
         for node in ensemble.all() {
             assert!((LIMIT - 11_000..=LIMIT).contains(&ensemble.metric(node, "zk_data_memory_bytes")));
             assert_eq!(ensemble.metric(node, "zk_data_memory_limit_bytes"), LIMIT);
