@@ -106,6 +106,8 @@ impl ExecutorContext {
     pub fn new(config: Config, added: AddedSettings, plan: &Plan, stop: Stop) -> Result<ExecutorContext, RunError> {
         let frontend_count = plan.holders(Role::Serve).count();
         let trees = plan.executors.iter().filter(|it| it.holds(Role::Serve) || it.holds(Role::Replica)).count();
+        // A member keeps its tree while it receives another one from the leader.
+        let trees = trees + usize::from(config.membership.is_some());
         let mut shared = Shared::new(frontend_count, TRACE_MASK_DEFAULT);
         shared.data_limit = DataLimit::new(config.local.auto_data_limit_bytes(frontend_count, trees));
         shared.data_limit.set(added.data_limit_bytes);
