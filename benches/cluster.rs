@@ -218,7 +218,8 @@ fn main() -> ExitCode {
 
 fn measure(arguments: &Arguments) -> io::Result<()> {
     let (setup, pace_setup) = (setup(arguments, false), setup(arguments, true));
-    allow_descriptors(setup.idle as u64 + 2_000)?;
+    // Sockets that have just been closed still count.
+    allow_descriptors(setup.idle as u64 + 5_000)?;
     let host = Host::read(Some(&setup.base), Duration::ZERO)?;
     println!("{host}");
     if arguments.bench {

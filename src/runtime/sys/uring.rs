@@ -135,8 +135,10 @@ impl Ring {
     /// Submits the queued requests, and delivers the completions that have arrived. If `sleeps`, waits for one first.
     pub fn poll(&mut self, sleeps: bool) {
         // The kernel may deliver only a few completions per call. The bound lets tasks run during a flood of events.
+        // A cancellation has two completions. Without room for them, closed sockets would pile up in the queue.
+        let completed_max = COMPLETIONS_MAX as usize + 2 * self.queued.len();
         let mut completed = self.deliver_completions();
-        while completed < COMPLETIONS_MAX && (self.needs_the_kernel() || (sleeps && completed == 0)) {
+        while completed < completed_max && (self.needs_the_kernel() || (sleeps && completed == 0)) {
             let submissions = self.fill_submission_queue();
             let waits = sleeps && completed == 0 && self.queued.is_empty();
             let has_succeeded = self.enter(submissions, waits);
@@ -187,7 +189,7 @@ impl Ring {
     }
 
     /// Handles the posted completions, and returns their number. Linux 6.1 may post those of file operations at any time.
-    fn deliver_completions(&mut self) -> u32 {
+    fn deliver_completions(&mut self) -> usize {
         let mut count = 0;
         loop {
             let Some(completion) = self.ring.completion().next() else { return count };
@@ -242,10 +244,24 @@ mod tests {
     use std::ptr;
     use std::sync::atomic::{AtomicU32, Ordering};
 
+    use rustix::event::{EventfdFlags, eventfd};
     use rustix::io_uring::{IORING_OFF_SQ_RING, IoringSqFlags, io_uring_params, io_uring_setup};
     use rustix::mm::{MapFlags, ProtFlags, mmap};
 
     use super::*;
+
+    /// Regression test: when thousands of sessions reconnected, tasks closed sockets faster than polls released them, and
+    /// the process ran out of descriptors.
+    #[test]
+    fn one_poll_releases_a_burst_of_closed_sockets() {
+        let (mut ring, source) = (Ring::new().unwrap(), Source::wake_up(eventfd(0, EventfdFlags::CLOEXEC).unwrap()));
+        for _ in 0..COMPLETIONS_MAX {
+            let key = ring.watch(Rc::clone(&source));
+            ring.unwatch(key);
+        }
+        ring.poll(false);
+        assert_eq!(Rc::strong_count(&source), 1);
+    }
 
     /// Regression test: the kernel queues deferred work first and sets its flag afterwards. If we ran the work in
     /// between, the flag stayed set, and `poll` spun without returning to the tasks that it had woken.
