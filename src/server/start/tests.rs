@@ -43,7 +43,7 @@ fn starts_and_stops(layout: &str) {
     let wishes = PlanOptions { has_peers: true, layout: layout.parse().unwrap(), ..PlanOptions::default() };
     let plan = tuning::plan(&Machine::read(), &wishes).unwrap();
     let stop = Stop::default();
-    let context = ExecutorContext::new(config, config::AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
+    let context = ExecutorContext::new(config, AddedSettings::new(&[]), &plan, stop.clone()).unwrap();
     let server = thread::spawn(move || {
         let _locks = claim_data(&context.config)?;
         block_on(run_executors::<OsHost>(&plan, context, &ThreadDump::default()))
