@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use crate::layout::Layout;
-use crate::placement::{DEDICATED_CPUS_MIN, Executor, Neighbors, Plan, PlanError, PlanOptions, plan};
+use crate::placement::{Executor, Neighbors, Plan, PlanError, PlanOptions, plan};
 use crate::topology::{Machine, parse_cpu_list};
 
 /// The start of every socket name. Servers of different versions must agree on the names.
@@ -80,7 +80,7 @@ impl Registry<'_> {
         let alone = plan(machine, options)?;
         let is_auto = options.layout == Layout::Auto;
         // The single executor of a small host sleeps when idle, and does not need its CPU for itself.
-        if pinned_cpus(&alone).next().is_none() || (is_auto && machine.usable_cpus() < DEDICATED_CPUS_MIN) {
+        if pinned_cpus(&alone).next().is_none() || (is_auto && alone.is_single()) {
             return Ok((alone, Claims::default()));
         }
         let Neighbors::Visible { claimed_cores } = &options.neighbors else { return Ok((alone, Claims::default())) };

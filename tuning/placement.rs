@@ -238,7 +238,11 @@ fn serving_cores_allowed(max: usize, usable: usize) -> String {
 /// set. The result is never an error because of [`PlanOptions::neighbors`].
 pub fn plan(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {
     // The operator may have no control over a parent cgroup, so its quota never keeps the server from starting.
-    plan_within_quota(machine, wishes).or_else(|_| plan_within_quota(&machine.without_parent_quota(), wishes))
+    plan_within_quota(machine, wishes).or_else(|_| {
+        let mut plan = plan_within_quota(&machine.without_parent_quota(), wishes)?;
+        plan.reason += "; the configuration exceeds the quota of a parent control group";
+        Ok(plan)
+    })
 }
 
 fn plan_within_quota(machine: &Machine, wishes: &PlanOptions) -> Result<Plan, PlanError> {

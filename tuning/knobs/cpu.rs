@@ -29,7 +29,7 @@ fn quota(machine: &Machine) -> Knob {
     }
     let found = format!("{allowed} CPUs allowed, but the quota covers only {usable}");
     let why = "when the quota is used up, every thread is paused until the next period, which is 100 ms by default";
-    let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd); use --cpuset-cpus instead of --cpus (docker \
+    let mend = "systemctl set-property ringkeeper.service CPUQuota= (systemd; also for its slice); use --cpuset-cpus instead of --cpus (docker \
          run); remove limits.cpu, or request whole CPUs with the static CPU manager (Kubernetes)";
     Knob::wrong("CPU quota", found, KnobProblem::of_latency(why, ProbeMetric::SleepLate, mend))
 }
