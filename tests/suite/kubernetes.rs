@@ -58,8 +58,11 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     assert_eq!(spec["podManagementPolicy"], "Parallel");
     assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
     // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
-    let readiness = &spec["template"]["spec"]["containers"][0]["readinessProbe"];
-    assert!(readiness["initialDelaySeconds"].as_u64() > Some(30), "CoreDNS caches an address for 30 s");
+    let pod = &spec["template"]["spec"];
+    let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
+    let delay_s: u64 = text(&hook[1]).parse().unwrap();
+    assert!(hook[0] == "sleep" && delay_s > 30, "CoreDNS caches an address for 30 s");
+    assert!(pod["terminationGracePeriodSeconds"].as_u64() >= Some(delay_s + 90));
 }
 
 #[test]

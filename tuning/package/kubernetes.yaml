@@ -48,7 +48,7 @@ spec:
   replicas: 3
   # The default policy would wait for the first pod, which cannot become ready alone.
   podManagementPolicy: Parallel
-  # An update replaces one pod at a time. It continues when that pod is ready; see readinessProbe.
+  # An update replaces one pod at a time. It continues when that pod is ready.
   updateStrategy: { type: RollingUpdate }
   minReadySeconds: 10
   selector:
@@ -74,8 +74,8 @@ spec:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # A graceful shutdown completes in-flight requests and transfers leadership.
-      terminationGracePeriodSeconds: 90
+      # Includes preStop. A graceful shutdown completes in-flight requests and transfers leadership.
+      terminationGracePeriodSeconds: 125
       containers:
         - name: ringkeeper
           image: ringkeeper
@@ -106,6 +106,11 @@ spec:
             - { name: quorum, containerPort: 2888 }
             - { name: election, containerPort: 3888 }
             - { name: admin, containerPort: 8080 }
+          # A member must not stop while DNS returns the old address of the pod that was replaced before it. CoreDNS caches for 30 s.
+          # minReadySeconds cannot ensure that: node drains ignore it, and so do many releases with the Parallel policy.
+          lifecycle:
+            preStop:
+              exec: { command: [sleep, "35"] }
           # Allows an hour for loading the data.
           startupProbe:
             httpGet: { path: /live, port: admin }
@@ -120,9 +125,6 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: { path: /ready, port: admin }
-            # The next pod must not stop while DNS still returns this pod's previous address, which CoreDNS caches for up to 30 s.
-            # minReadySeconds cannot ensure that: node drains ignore it, and so do many releases with the Parallel policy.
-            initialDelaySeconds: 45
             periodSeconds: 2
             timeoutSeconds: 2
           # There is no CPU limit, because throttling would delay every request.
