@@ -336,8 +336,11 @@ fn the_images_health_check_passes_before_any_name_resolves() {
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &container.path("bin/ringkeeper"));
     let script = r#"echo hosts: files >"$1" && chmod 644 "$1" && mount --bind "$1" /etc/nsswitch.conf"#;
     let dns = Namespace::hold(Kind::Mount, script, &[container.path("nsswitch.conf").as_os_str()]);
-    let servers = [1, 2, 3].map(|id| format!("server.{id}=zoo{id}.invalid:2888:3888;{}", free_address())).join(" ");
-    let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
+    let port = || free_address().port();
+    let servers =
+        [1, 2, 3].map(|id| format!("server.{id}=zoo{id}.invalid:{}:{};{}", port(), port(), free_address())).join(" ");
+    let variables =
+        [("ZOO_SERVERS", &*servers), ("ZOO_CFG_EXTRA", "admin.enableServer=false quorumListenOnAllIPs=true")];
     let command = |words: &[&str]| dns.inside(&container.command(&variables, words));
     let exit_code = |words: &[&str]| run(&mut command(words), LIMIT).status.code();
     let instruction = instructions("HEALTHCHECK").remove(0);
@@ -346,6 +349,7 @@ fn the_images_health_check_passes_before_any_name_resolves() {
     let running = Running(command(&["ringkeeper", "server"]).stdin(Stdio::null()).spawn().unwrap());
     until("it is healthy", || container.path("data/version-2").exists() && exit_code(&check[1..]) == Some(0));
     assert_eq!((exit_code(&["healthcheck"]), exit_code(&["zkServer.sh", "status"])), (Some(1), Some(1)));
+    assert_eq!(exit_code(&check[1..]), Some(0));
     drop(running);
     assert_eq!(exit_code(&check[1..]), Some(1));
 }

@@ -37,6 +37,11 @@ fail() {
     exit 2
 }
 
+# Also succeeds for a broken link.
+exists() {
+    [ -e "$1" ] || [ -L "$1" ]
+}
+
 # Gives the data to the service user. Configuration files keep their owner, because they may be mounted from the host. Failures are
 # ignored, because read-only mounts cannot be changed.
 prepare_directories() {
@@ -44,10 +49,12 @@ prepare_directories() {
     find "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" ! -user "$ZOO_USER" -exec chown "$ZOO_USER" {} + || true
     find "$ZOO_CONF_DIR" -maxdepth 0 -empty -writable -exec chown "$ZOO_USER" {} + || true
     group=$(id -g "$ZOO_USER")
+    # A file that the server cannot read gets its group, unless another group would lose access.
     find "$ZOO_CONF_DIR" ! -type l ! -user "$ZOO_USER" \
-        ! -exec setpriv --reuid "$ZOO_USER" --regid "$group" --init-groups test -r {} \; \
-        -exec chgrp "$group" {} \; -exec chmod g=rX {} \; \
-        -printf "docker-entrypoint.sh: made %p readable for the server's group $group\n" >&2 || true
+        ! -exec setpriv --reuid "$ZOO_USER" --regid "$group" --init-groups test -r {} -a \( ! -d {} -o -x {} \) \; \
+        \( \( -group 0 -o ! -perm /070 \) -exec chgrp "$group" {} \; -exec chmod g=rX {} \; \
+        -printf "docker-entrypoint.sh: made %p readable for the server's group $group\n" \
+        -o -printf "docker-entrypoint.sh: the server cannot read %p; if it needs to, give group $group access\n" \) >&2 || true
 }
 
 # If run as root, restarts this script as the service user.
@@ -59,7 +66,8 @@ drop_privileges() {
 
 # Refuses a file that bash would skip or misread, because it may be what turns authentication on.
 check_env_file() {
-    [ -f "$1" ] || return 0
+    exists "$1" || return 0
+    [ ! -d "$1" ] || fail "$1 is a directory; check the source of its mount"
     [ -r "$1" ] || fail "cannot read $1; make it readable for user $(id -u)"
     if LC_ALL=C grep -qaP '\r|\x00|^\xEF\xBB\xBF' "$1"; then
         fail "$1 has carriage returns, null bytes or a byte order mark; save it as plain UTF-8 with Unix line endings"
@@ -74,13 +82,14 @@ check_env_file() {
 # change the ZOO_ variables. Root never runs them, because the service user may be able to write them.
 read_env_files() {
     [ "${ZOO_ENV_READ_BY:-}" != $$ ] || return 0
-    [ -f "$ZOO_CONF_DIR/zookeeper-env.sh" ] || [ -f "$ZOO_CONF_DIR/java.env" ] || return 0
+    exists "$ZOO_CONF_DIR/zookeeper-env.sh" || exists "$ZOO_CONF_DIR/java.env" || return 0
     drop_privileges "$@"
     check_env_file "$ZOO_CONF_DIR/zookeeper-env.sh"
     check_env_file "$ZOO_CONF_DIR/java.env"
     export ZOO_ENV_READ_BY=$$ ZOOCFGDIR="$ZOO_CONF_DIR"
     exec bash -c '
         include() { if [ -f "$1" ]; then . "$1" >&2; fi; }
+        trap "echo docker-entrypoint.sh: zookeeper-env.sh or java.env exited, but must run to its end >&2; exit 2" EXIT
         entry_variables=$(declare -p PATH "${!ZOO_@}")
         include "$ZOOCFGDIR/zookeeper-env.sh"
         include "$ZOOCFGDIR/java.env"
@@ -300,6 +309,14 @@ END
     done
 }
 
+# Refuses to generate a configuration if the operator seems to have provided one. The server would run without its settings.
+check_fallback() {
+    [ -d "$ZOO_CONF_DIR" ] || fail "$ZOO_CONF_DIR does not exist; check ZOO_CONF_DIR and its mount"
+    ! exists "$configuration" || fail "$configuration is not a file; check its mount"
+    other=$(grep -Rls --exclude=zoo_sample.cfg '^[[:space:]]*dataDir' "$ZOO_CONF_DIR" | head -n 1)
+    [ -z "$other" ] || fail "$configuration does not exist, but $other looks like it; rename or remove that file, or set ZOOCFG"
+}
+
 if [ "$action" = server ]; then
     named=$(named_configuration "$@")
     configuration=${named:-$configuration}
@@ -308,7 +325,7 @@ fi
 mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR"
 if lacks_configuration; then
     if [ ! -w "$ZOO_CONF_DIR" ]; then
-        if [ -e "$configuration" ] || [ -L "$configuration" ]; then fail "$configuration is not a file; check its mount"; fi
+        check_fallback
         # The file may contain passwords.
         (umask 007 && mkdir -p "${fallback%/*}") || fail "mount a volume at $ZOO_DATA_DIR that user $(id -u) can write"
         log "$configuration does not exist and cannot be created; generating $fallback instead"
@@ -319,9 +336,12 @@ if lacks_configuration; then
         done
         configuration=$fallback
     fi
-    # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
-    write_configuration >"$configuration.new"
-    mv "$configuration.new" "$configuration"
+    # An unchanged file is not written again, because the volume may be full.
+    if [ "$(write_configuration)" != "$(cat "$configuration" 2>/dev/null)" ]; then
+        # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
+        write_configuration >"$configuration.new"
+        mv -f "$configuration.new" "$configuration"
+    fi
 fi
 if [ ! -f "$ZOO_DATA_DIR/myid" ]; then
     echo "${ZOO_MY_ID:-1}" >"$ZOO_DATA_DIR/myid"

@@ -1,7 +1,7 @@
 //! The entry point and the container's files: read-only mounts, owners, and ZooKeeper's environment files.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -72,6 +72,13 @@ fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     assert!(configuration("100", &["ringkeeper", "import"]).contains("tickTime=100\n"));
     assert!(configuration("200", &SERVER).contains("tickTime=200\n"));
     assert!(configuration("300", &["zkServer.sh", "start-foreground", "zoo.cfg"]).contains("tickTime=300\n"));
+    let inode = || container.path("data/generated-conf/zoo.cfg").metadata().unwrap().ino();
+    let before = inode();
+    configuration("300", &SERVER);
+    assert_eq!(inode(), before, "a start on a full volume must need no write");
+    provide(&container, "misnamed.cfg", 0o644, "dataDir=/data");
+    let refused = run(&mut image.inside(&container.command(&[], &SERVER)), LIMIT);
+    assert!(refused.status.code() == Some(2) && refused.stderr.contains("misnamed.cfg"), "{refused:?}");
     provide(&container, "zoo.cfg", 0o644, "mounted");
     assert_eq!(configuration("400", &SERVER), "mounted");
 }
@@ -81,13 +88,16 @@ fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
     let container = Container::new();
     provide(&container, "zoo.cfg", 0o644, "public ");
     provide(&container, "tls/key", 0o600, "secret");
-    fs::set_permissions(container.path("conf/tls"), Permissions::from_mode(0o700)).unwrap();
+    fs::set_permissions(container.path("conf/tls"), Permissions::from_mode(0o744)).unwrap();
+    provide(&container, "shared", 0o640, "");
+    chown(container.path("conf/shared"), None, Some(7)).unwrap();
     install_script(&container.path("bin/ringkeeper"), r#"cd "$ZOO_CONF_DIR" && cat zoo.cfg tls/key"#);
     assert_eq!(run(&mut container.command(&[], &SERVER), LIMIT).expect_success("the stub").stdout, "public secret");
     let [conf, zoo_cfg, key] =
         ["conf", "conf/zoo.cfg", "conf/tls/key"].map(|name| container.path(name).metadata().unwrap());
     assert_eq!([conf.uid(), zoo_cfg.uid(), zoo_cfg.gid(), key.uid()], [0; 4]);
     assert_eq!((zoo_cfg.mode() & 0o777, key.mode() & 0o777), (0o644, 0o640));
+    assert_eq!(container.path("conf/shared").metadata().unwrap().gid(), 7);
 }
 
 #[test]
@@ -147,11 +157,14 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
         (0o644, "JVMFLAGS='-Da", "not a valid bash script"),
         (0o644, "JVMFLAGS=-Da\r\n", "Unix line endings"),
         (0o644, "JVMFLAGS=-Xmx1g\u{a0}-Da", "no-break space"),
+        (0o644, "exit 0", "must run to its end"),
         (0o644, "\u{feff}JVMFLAGS=-Da", "byte order mark"),
     ] {
         provide(&container, "java.env", mode, text);
         assert_refused(cause);
     }
+    symlink("missing", container.path("conf/zookeeper-env.sh")).unwrap();
+    assert_refused("zookeeper-env.sh; make it readable");
     fs::set_permissions(container.path("conf"), Permissions::from_mode(0o700)).unwrap();
     assert_refused("make it accessible");
 }
