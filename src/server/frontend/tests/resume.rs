@@ -1,6 +1,6 @@
 //! Tests of a resume that takes several slices, with commits between them.
 
-use proto::record::{ProxyHello, RESUME_OP, ResumeRequest, SetWatches2};
+use proto::record::{ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ResumeRequest, SetWatches2};
 
 use super::*;
 use crate::frontend::connection::backpressure::OUTBOX_HIGH_BYTES;
@@ -13,8 +13,14 @@ impl Harness {
         let client = self.connect();
         self.frontend.conns.get(client.id).expect("it is connected").proxy =
             Some(ProxyHello { is_health_check: false });
-        welcome(&self.frontend.context, &mut self.frontend.results, [127, 0, 0, 1].into());
+        self.welcome();
         client
+    }
+
+    fn welcome(&mut self) -> ProxyWelcome {
+        let response = ConnectResponse::refused(None);
+        let frame = welcome(&self.frontend.context, &mut self.frontend.results, [127, 0, 0, 1].into(), response);
+        ProxyWelcome::find(&frame).expect("it follows the response")
     }
 
     /// Commits `count` creates whose paths have at least `len` bytes.
@@ -116,7 +122,7 @@ fn the_ring_skips_the_catch_up_after_a_snapshot_but_not_one_from_the_log() {
         harness.create_nodes(3, 8);
         harness.deliver(ToFrontend::SetMode { mode: Mode::Follower, config: None });
         harness.create_nodes(1, 8);
-        welcome(&harness.frontend.context, &mut harness.frontend.results, [127, 0, 0, 1].into()).0.replays_after
+        harness.welcome().replays_after
     };
     assert_eq!(catch_up(None), 1);
     assert_eq!(catch_up(Some(ToFrontend::Replaced)), 8);
