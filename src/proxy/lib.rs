@@ -7,7 +7,7 @@
 //! - [`service`] starts, reloads and stops the threads. Each runs an `event_loop` with a `worker`'s state, and shares
 //!   only the connection counts of `admission` and the ensemble id with the others.
 //! - A client's task starts in `greeting` and continues in `relay`, on its `sockets`.
-//! - `memory` bounds the buffers of all clients, and `long_reply` holds the largest of them.
+//! - `memory` bounds the buffers of all clients, and `long_frame` holds the largest of them.
 //! - `link` is a connection to a member, which `dialer` opens with an address from `resolver`.
 //! - `members` derives the member list from the ensemble's configuration.
 //! - `http` serves `metrics` and the probes.
@@ -21,7 +21,7 @@ mod event_loop;
 mod greeting;
 mod http;
 mod link;
-mod long_reply;
+mod long_frame;
 mod members;
 mod memory;
 mod metrics;

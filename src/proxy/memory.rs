@@ -12,8 +12,10 @@ use crate::core::SessionKey;
 
 /// Memory is counted in whole multiples of this many bytes.
 const UNIT_BYTES: usize = 16 * 1024;
-/// Evictions start when only 1/N of the limit is free, so that the other clients seldom have to wait for them.
-const HEADROOM_DIVISOR: usize = 8;
+/// The part of the limit that clients may hold. The rest is for free blocks, in the buffer pool and in the allocator.
+const HELD_EIGHTHS_MAX: usize = 7;
+/// The part from which clients are evicted. It is lower, so that the other clients seldom have to wait for that.
+const EVICTION_EIGHTHS: usize = 6;
 
 /// The clients that hold memory.
 #[derive(Default)]
@@ -45,7 +47,7 @@ impl Memory {
 
     /// If the clients that remain are near the limit, evicts the one that holds the most, and returns it.
     pub fn evict(&mut self, limit_bytes: usize) -> Option<SessionKey> {
-        if self.total_bytes - self.evicted_bytes <= limit_bytes - limit_bytes / HEADROOM_DIVISOR {
+        if self.total_bytes - self.evicted_bytes <= limit_bytes / 8 * EVICTION_EIGHTHS {
             return None;
         }
         let (bytes, key) = self.holders.pop_last()?;
@@ -55,7 +57,7 @@ impl Memory {
 
     /// Returns whether clients must wait until evicted ones have freed their memory.
     pub fn is_exhausted(&self, limit_bytes: usize) -> bool {
-        self.evicted_bytes > 0 && self.total_bytes > limit_bytes
+        self.evicted_bytes > 0 && self.total_bytes > limit_bytes / 8 * HELD_EIGHTHS_MAX
     }
 
     pub fn total_bytes(&self) -> usize {
@@ -71,9 +73,9 @@ mod tests {
     fn the_memory_of_an_evicted_client_counts_until_it_is_freed() {
         let (mut memory, large, small) = (Memory::default(), SessionKey(0), SessionKey(1));
         memory.update(large, 0, 60);
-        memory.update(small, 0, 15);
+        memory.update(small, 0, 5);
         assert_eq!((memory.evict(80), memory.evict(80), memory.is_exhausted(80)), (Some(large), None, false));
-        memory.update(small, 15, 30);
+        memory.update(small, 5, 30);
         assert_eq!((memory.evict(80), memory.is_exhausted(80)), (None, true));
         memory.update(large, 60, 0);
         assert_eq!((memory.total_bytes(), memory.is_exhausted(80)), (30, false));

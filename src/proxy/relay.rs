@@ -23,7 +23,7 @@ use proto::jute::encode;
 
 use crate::core::{self, Links, Offer, Session, SessionKey};
 use crate::link::LinkEvent;
-use crate::long_reply::LongReply;
+use crate::long_frame::{LongFrame, LongReply};
 use crate::metrics::Rejection;
 use crate::sockets::Sockets;
 use crate::worker::{Notice, Worker};
@@ -51,9 +51,11 @@ pub struct Relay {
     sockets: Sockets,
     from_client: ReceiveBuffer,
     from_member: ReceiveBuffer,
+    /// The request that precedes the bytes in `from_client`.
+    long_request: Option<LongFrame>,
     /// The incomplete reply that `from_member` continues.
     long_reply: Option<Box<LongReply>>,
-    /// Whether the first frame in `from_client` is complete, and must wait.
+    /// Whether the client's next frame is complete, and must wait.
     is_held_back: bool,
     /// Whether the session has taken the client's handshake.
     has_handshake: bool,
@@ -92,6 +94,7 @@ impl Relay {
             sockets,
             from_client: inbox,
             from_member,
+            long_request: None,
             long_reply: None,
             is_held_back: false,
             has_handshake: false,
@@ -217,7 +220,9 @@ impl Relay {
         let len_max = worker.config().options.max_reply_bytes as usize;
         while !self.sockets.was_disconnected {
             if self.long_reply.is_some() {
-                let Some(reply) = self.long_reply.take_if(|reply| reply.fill(&mut self.from_member)) else { break };
+                let Some(reply) = self.long_reply.take_if(|reply| reply.rest.fill(&mut self.from_member)) else {
+                    break;
+                };
                 self.deliver_long_reply(*reply, now);
                 continue;
             }
@@ -238,8 +243,8 @@ impl Relay {
         Ok(())
     }
 
-    fn deliver_long_reply(&mut self, LongReply { header, pieces, .. }: LongReply, now: Millis) {
-        self.sockets.reply_rest = pieces;
+    fn deliver_long_reply(&mut self, LongReply { header, rest }: LongReply, now: Millis) {
+        self.sockets.reply_rest = rest.pieces;
         self.with_session(now, |session, cx| session.on_member_frame(&encode(&header), cx));
         self.sockets.reply_rest = Vec::new();
     }
@@ -264,17 +269,30 @@ impl Relay {
     fn offer_requests(&mut self, now: Millis) -> bool {
         let mut has_taken = false;
         self.is_held_back = false;
-        while !self.from_client.bytes().is_empty() {
+        while !self.from_client.bytes().is_empty() || self.long_request.is_some() {
             let worker = Rc::clone(&self.sockets.worker);
             let len_max =
                 if self.has_handshake { worker.config().options.max_request_bytes as usize } else { HANDSHAKE_LEN_MAX };
-            let frame = match proto::frame::split(self.from_client.bytes(), len_max) {
-                Ok(proto::frame::Split::Partial { .. }) => break,
-                Ok(proto::frame::Split::Frame { body_len }) => &self.from_client.bytes()[HEADER_LEN..][..body_len],
-                Err(_) => {
-                    worker.reject(Some(self.sockets.client.peer_addr().ip()), Rejection::RequestLength, None);
-                    self.on_drained(now);
+            let frame = if let Some(request) = &mut self.long_request {
+                if !request.fill(&mut self.from_client) {
                     break;
+                }
+                request.join()
+            } else {
+                match proto::frame::split(self.from_client.bytes(), len_max) {
+                    Ok(proto::frame::Split::Partial { total_len }) => {
+                        self.long_request = LongFrame::begin(&mut self.from_client, total_len, HEADER_LEN);
+                        if self.long_request.is_none() {
+                            break;
+                        }
+                        continue;
+                    }
+                    Ok(proto::frame::Split::Frame { body_len }) => &self.from_client.bytes()[HEADER_LEN..][..body_len],
+                    Err(_) => {
+                        worker.reject(Some(self.sockets.client.peer_addr().ip()), Rejection::RequestLength, None);
+                        self.on_drained(now);
+                        break;
+                    }
                 }
             };
             let has_room = self.sockets.member.pending_bytes() < OUTBOX_FULL_BYTES;
@@ -284,7 +302,10 @@ impl Relay {
                 break;
             }
             warnings::check_frame(&worker, self.sockets.client.peer_addr().ip(), frame, !self.has_handshake);
-            self.from_client.skip(HEADER_LEN + frame.len());
+            let total_len = HEADER_LEN + frame.len();
+            if self.long_request.take().is_none() {
+                self.from_client.skip(total_len);
+            }
             (has_taken, self.has_handshake) = (true, true);
         }
         has_taken
@@ -363,8 +384,9 @@ impl Relay {
     fn count_memory(&mut self) {
         let outboxes = [Some(&self.sockets.client), self.sockets.member.connection()];
         let outbox_bytes: usize = outboxes.into_iter().flatten().map(|it| it.outbox().held_bytes()).sum();
-        let reply_bytes = self.long_reply.as_deref().map_or(0, LongReply::held_bytes);
-        let inbox_bytes = self.from_client.held_bytes() + self.from_member.held_bytes() + reply_bytes;
+        let long_frames = self.long_reply.iter().map(|reply| &reply.rest).chain(&self.long_request);
+        let long_bytes: usize = long_frames.map(LongFrame::held_bytes).sum();
+        let inbox_bytes = self.from_client.held_bytes() + self.from_member.held_bytes() + long_bytes;
         let held_bytes = memory::counted(outbox_bytes + inbox_bytes + self.session.unanswered_bytes());
         if held_bytes != self.held_bytes {
             self.sockets.worker.update_memory(

@@ -186,11 +186,24 @@ fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
     }
     proxy.wait_for("the drops", |proxy| {
         bystander.sync();
-        assert!(longest_send_queue(&proxy) < MEGABYTE, "a container's limit includes socket buffers");
+        assert!(longest_send_queue(proxy) < MEGABYTE, "a container's limit includes socket buffers");
         proxy.metric("connections") == 1
     });
     let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
     assert!(grown_mib <= 32 + 4 && proxy.sum("rejections_total", "memory") > 0, "{grown_mib} MiB");
+}
+
+#[test]
+fn slow_senders_of_long_requests_keep_the_process_within_the_limit() {
+    let (_server, proxy) = behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=1"]);
+    let mut senders: Vec<_> = (0..100).map(|_| Session::open(proxy.address())).collect();
+    let before_kib = memory_kib(&proxy, "VmHWM:");
+    for part in frame(&vec![0; MEGABYTE])[..MEGABYTE].chunks(50_000) {
+        senders.iter_mut().for_each(|session| session.connection().send(part));
+    }
+    proxy.wait_for("the drops", |proxy| proxy.metric("connections") <= 33);
+    let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
+    assert!(grown_mib <= 32 + 4, "{grown_mib} MiB");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Collects a long reply in pieces of one size, which the client's connection takes over and frees as it sends them.
+//! Collects a long frame in pieces of one size. The client's connection takes over those of a reply, and frees them as it sends.
 //!
 //! A buffer that grows would leave its smaller predecessors with the allocator, and a copy would double the memory. Pieces
 //! are reused, so the memory that is counted is the memory that the process has.
@@ -22,6 +22,11 @@ pub struct LongReply {
     /// All that a session needs to know about a reply.
     pub header: ReplyHeader,
     /// The bytes after the header.
+    pub rest: LongFrame,
+}
+
+/// The body of a frame that is being received.
+pub struct LongFrame {
     pub pieces: Vec<Vec<u8>>,
     missing_bytes: usize,
 }
@@ -32,15 +37,23 @@ impl LongReply {
         let Ok(Split::Partial { total_len }) = frame::split(inbox.bytes(), len_max) else { return None };
         let header: ReplyHeader = decode(inbox.bytes().get(HEADER_LEN..)?).ok()?;
         // A session needs the whole of a notification.
-        if total_len <= SHORT_LEN_MAX || header.xid == xid::NOTIFICATION {
+        if header.xid == xid::NOTIFICATION {
             return None;
         }
-        let taken = HEADER_LEN + REPLY_HEADER_LEN;
-        inbox.skip(taken);
-        Some(Box::new(LongReply { header, pieces: Vec::new(), missing_bytes: total_len - taken }))
+        Some(Box::new(LongReply { header, rest: LongFrame::begin(inbox, total_len, HEADER_LEN + REPLY_HEADER_LEN)? }))
+    }
+}
+
+impl LongFrame {
+    /// Starts to collect the first frame in `inbox` without its first `skipped_len` bytes, if it is long.
+    pub fn begin(inbox: &mut ReceiveBuffer, total_len: usize, skipped_len: usize) -> Option<LongFrame> {
+        (total_len > SHORT_LEN_MAX).then(|| {
+            inbox.skip(skipped_len);
+            LongFrame { pieces: Vec::new(), missing_bytes: total_len - skipped_len }
+        })
     }
 
-    /// Takes the reply's next bytes from `inbox`, and returns whether it is complete.
+    /// Takes the frame's next bytes from `inbox`, and returns whether it is complete.
     pub fn fill(&mut self, inbox: &mut ReceiveBuffer) -> bool {
         while self.missing_bytes > 0 && !inbox.bytes().is_empty() {
             let unfinished = self.pieces.pop_if(|piece| piece.len() < PIECE_BYTES);
@@ -54,8 +67,16 @@ impl LongReply {
         self.missing_bytes == 0
     }
 
+    /// Returns the complete frame in one piece.
+    pub fn join(&mut self) -> &[u8] {
+        if self.pieces.len() != 1 {
+            self.pieces = vec![self.pieces.concat()];
+        }
+        &self.pieces[0]
+    }
+
     pub fn held_bytes(&self) -> usize {
-        self.pieces.len() * PIECE_BYTES
+        self.pieces.split_last().map_or(0, |(last, full)| full.len() * PIECE_BYTES + last.capacity())
     }
 }
 
@@ -79,10 +100,10 @@ mod tests {
                 inbox.space()[..bytes.len()].copy_from_slice(bytes);
                 inbox.received(bytes.len());
                 reply = reply.or_else(|| LongReply::begin(&mut inbox, usize::MAX));
-                reply.iter_mut().for_each(|reply| _ = reply.fill(&mut inbox));
+                reply.iter_mut().for_each(|reply| _ = reply.rest.fill(&mut inbox));
             }
             let mut reply = reply.unwrap();
-            assert!(reply.fill(&mut inbox) && reply.header == header && reply.pieces.concat() == record);
+            assert!(reply.rest.fill(&mut inbox) && reply.header == header && reply.rest.join() == record);
             assert_eq!(inbox.bytes(), b"next");
         }
     }
