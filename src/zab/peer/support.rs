@@ -172,7 +172,8 @@ impl Peer {
         if self.electorate.is_quorum(|sid| sid == self.me || supports(sid)) {
             return;
         }
-        let votes = |sid: Sid| supports(sid) || matches!(stances.get(&sid), Some(Stance::Differs | Stance::Left));
+        // This includes an overdue supporter, which is probably still trying to connect.
+        let votes = |sid: Sid| is_connected(sid) || stances.get(&sid).is_some_and(|stance| *stance != Stance::Abstains);
         let has_data = self.holds() != HeldData::Nothing;
         let can_replace_us = |sid: Sid| {
             sid != self.me && self.election.is_reachable(sid) && !(has_data && self.founding.is_known_empty(sid))
