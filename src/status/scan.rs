@@ -26,7 +26,7 @@ pub enum Scan {
     ResetStats(u32),
     /// A frontend's data watches.
     Watches(u32),
-    /// A frontend's connections that have or had a data watch.
+    /// A frontend's connections that have a data watch, or whose last one has fired.
     Watchers(u32),
     /// The tree's ephemerals.
     Ephemerals(u32),
@@ -56,7 +56,7 @@ pub enum Row {
     Timeout(SocketAddr, SessionId, i32),
     /// A watch's connection, session and path.
     Watch(WatcherId, SessionId, String),
-    /// A connection that has or had a data watch, and its session.
+    /// A connection that `wchc` lists, and its session.
     Watcher(WatcherId, SessionId),
     /// An ephemeral's owner and path.
     Ephemeral(SessionId, String),

@@ -150,7 +150,10 @@ impl Default for WatchedPath {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Watcher {
     pub(crate) head: u32,
-    /// Whether it has ever had a watch in the data table. As in ZooKeeper, reports then include it until it is removed.
+    /// The number of distinct paths that it watches in the `Data` and `Recursive` lists.
+    pub(crate) data_paths: u32,
+    /// Whether reports include it. As in ZooKeeper, they still do after its last data watch has fired, but not after it has
+    /// removed that watch.
     pub(crate) is_reported: bool,
     /// The last trigger that notified it, so that each trigger notifies it only once.
     pub(crate) last_trigger: u64,
@@ -159,7 +162,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    const IDLE: Watcher = Watcher { head: NONE, is_reported: false, last_trigger: 0, is_paused: false };
+    const IDLE: Watcher = Watcher { head: NONE, data_paths: 0, is_reported: false, last_trigger: 0, is_paused: false };
 }
 
 /// All watches of a server, or of one of its cores.
@@ -180,7 +183,7 @@ pub struct Watches {
 /// Totals of the data table, as reported by the `wchs` command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WatchTotals {
-    /// The number of watchers that have or had a watch.
+    /// The number of watchers that have a watch, or whose last one has fired.
     pub connections: usize,
     /// The number of paths with at least one watch.
     pub paths: usize,
@@ -236,10 +239,14 @@ impl Watches {
             return false;
         }
         let at = self.find_path(path).expect("the path was just found to have a watch");
+        let data_paths_before = self.watchers[watcher.0 as usize].data_paths;
         for &(list, modes) in kind.lists_and_modes() {
             if let Some(registration) = self.find(watcher, at, list) {
                 self.clear_modes(registration, modes);
             }
+        }
+        if data_paths_before > 0 && self.watchers[watcher.0 as usize].data_paths == 0 {
+            self.stop_reporting(watcher);
         }
         true
     }
@@ -256,7 +263,8 @@ impl Watches {
         let head = state.head;
         if head == NONE {
             state.is_paused = false;
-            self.totals.connections -= usize::from(core::mem::take(&mut state.is_reported));
+            assert_eq!(state.data_paths, 0, "all of the watcher's registrations were removed");
+            self.stop_reporting(watcher);
             return false;
         }
         self.clear_modes(head, ALL);
@@ -392,7 +400,7 @@ impl Watches {
         self.by_key.remove(key_hash(watcher, path, list), at);
         self.counts[list as usize] -= 1;
         if !self.is_counted_elsewhere(WatcherId(watcher), path, list) {
-            self.discount_data_pair(path);
+            self.discount_data_pair(watcher, path);
         }
         if self.paths[path].heads == [NONE; LISTS] {
             let entry = self.paths.remove(path);
@@ -420,15 +428,21 @@ impl Watches {
         self.totals.watches += 1;
         self.totals.paths += usize::from(entry.data_watchers == 0);
         self.totals.connections += usize::from(!state.is_reported);
-        entry.data_watchers += 1;
         state.is_reported = true;
+        entry.data_watchers += 1;
+        state.data_paths += 1;
     }
 
-    fn discount_data_pair(&mut self, path: u32) {
-        let entry = &mut self.paths[path];
+    fn discount_data_pair(&mut self, watcher: u32, path: u32) {
+        let (entry, state) = (&mut self.paths[path], &mut self.watchers[watcher as usize]);
         entry.data_watchers -= 1;
+        state.data_paths -= 1;
         self.totals.watches -= 1;
         self.totals.paths -= usize::from(entry.data_watchers == 0);
+    }
+
+    fn stop_reporting(&mut self, watcher: WatcherId) {
+        self.totals.connections -= usize::from(core::mem::take(&mut self.watchers[watcher.0 as usize].is_reported));
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::watch::{RegistrationList, WatcherId, Watches};
 
 impl Watches {
-    /// Returns whether the watcher has or had a watch in the data table.
+    /// Returns whether the watcher has a watch in the data table, or its last one there has fired.
     pub fn is_reported(&self, watcher: WatcherId) -> bool {
         self.watchers.get(watcher.0 as usize).is_some_and(|state| state.is_reported)
     }

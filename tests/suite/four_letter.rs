@@ -272,7 +272,7 @@ fn check_date(date: &str) {
 fn watch_reports_name_the_same_watches() {
     let mut pair = Pair::start();
     compare_watch_reports(&pair);
-    // Connections whose data watches had fired or were removed used to be missing.
+    // A connection whose data watches had fired used to be missing. One that removes its last watch is not listed.
     for (server, sessions) in [&pair.zookeeper, &pair.ours].into_iter().zip(&mut pair.sessions) {
         const ANY_WATCH: i32 = 3;
         sessions[0].set("/b", b"", -1).expect("it exists");

@@ -151,8 +151,6 @@ fn check_and_remove_look_at_one_kind_of_one_path() {
     assert!(watches.remove(ME, "/a", Persistent));
     assert_eq!(has(&watches, "/a"), [false; 5]);
     assert!(watches.remove(ME, "/b", Any) && watches.is_empty());
-    assert_eq!(watches.totals(), WatchTotals { connections: 1, paths: 0, watches: 0 });
-    watches.remove_watcher(ME);
     assert!(!watches.is_reported(ME));
     assert_eq!(watches.totals(), WatchTotals::default());
 }
