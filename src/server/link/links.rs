@@ -63,7 +63,6 @@ pub struct Links {
     pub(super) peers: Rc<Peers>,
     pub(super) counts: Counts,
     pub(super) observer_master: Option<ObserverMaster>,
-    pub(super) pool: Rc<Pool>,
     pub(super) blocks: Blocks,
     sockets: RefCell<BTreeMap<SocketId, SocketState>>,
     /// Sockets that had bytes appended since the last flush.
@@ -105,8 +104,7 @@ impl Links {
     /// server through `stop`.
     pub fn new(settings: LinkSettings, ends: LinkEnds, stop: Stop) -> Links {
         let LinkEnds { from_replica, to_replica, mailbox_room } = ends;
-        let pool = Pool::new();
-        let peers = Rc::new(Peers::new(settings.clone(), Rc::clone(&pool)));
+        let peers = Rc::new(Peers::new(settings.clone(), Pool::new()));
         Links {
             observer_master: settings.observer_master.map(|settings| ObserverMaster::new(settings, Rc::clone(&peers))),
             peers,
@@ -121,7 +119,6 @@ impl Links {
             mailbox_room,
             relay_room: Notify::default(),
             stop,
-            pool,
             blocks: Blocks::new(),
             sockets: RefCell::default(),
             unsent: RefCell::default(),
@@ -300,7 +297,7 @@ impl Links {
 
     /// Connects, and performs the TLS handshake if TLS is enabled.
     async fn connect(&self, call: &DialTarget) -> Result<Connection, LinkError> {
-        let connection = dial(call, &self.peers.names, self.options(), &self.pool).await?;
+        let connection = dial(call, &self.peers.names, self.options(), &self.peers.pool).await?;
         with_handshake_timeout(self.peers.secure_dialled(&connection, &call.host)).await?;
         Ok(connection)
     }
@@ -393,7 +390,7 @@ impl Links {
 
     /// Handles an incoming connection.
     pub(super) fn on_accepted(self: &Rc<Self>, member_port: MemberPort, accepted: Accepted) {
-        let Ok(connection) = accepted.bind(&self.pool) else { return };
+        let Ok(connection) = accepted.bind(&self.peers.pool) else { return };
         let from = connection.peer_addr();
         let master = self.observer_master_at(member_port);
         let counts = master.map_or(&self.counts, |master| &master.counts);
@@ -435,7 +432,7 @@ impl Links {
                     return socket.connection.close();
                 }
                 ReadOutcome::Closed { finish: true } => {
-                    return socket.connection.finish(&mut ReceiveBuffer::new(&self.pool), FINISH_MAX).await;
+                    return socket.connection.finish(&mut ReceiveBuffer::new(&self.peers.pool), FINISH_MAX).await;
                 }
                 ReadOutcome::Closed { finish: false } => return,
             }

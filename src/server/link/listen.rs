@@ -181,7 +181,7 @@ async fn accept(
     failing_since: &mut Option<Instant>,
 ) -> io::Result<std::convert::Infallible> {
     let options = ListenOptions { backlog: BACKLOG, connection: links.options() };
-    let listener = Listener::bind(address(links, at).await?, &options, &links.pool)?;
+    let listener = Listener::bind(address(links, at).await?, &options, &links.peers.pool)?;
     let bound = listener.local_addr()?;
     tracing::info!(address = %bound, "listening for {}", name(member_port));
     let _listed = ListeningGuard::new(links, member_port, bound);

@@ -63,11 +63,8 @@ impl ObserverMaster {
             ObserverRoute::Serve => Ok(Some(received)),
             ObserverRoute::Relay(leader) => {
                 let hangup = self.new_hangup();
-                let hung_up = async {
-                    hangup.wait().await;
-                    Ok(())
-                };
-                future::or(hung_up, self.relay(observer, received, &leader, blocks)).await.map(|()| None)
+                future::or(hangup.wait(), self.relay(observer, received, &leader, blocks)).await;
+                Ok(None)
             }
         }
     }
@@ -98,24 +95,23 @@ impl ObserverMaster {
     }
 
     /// Connects to the leader, and copies bytes until either connection ends.
-    async fn relay(
-        &self,
-        observer: &Connection,
-        from_observer: Bytes,
-        address: &MemberAddress,
-        blocks: &Blocks,
-    ) -> Result<(), LinkError> {
-        let (leader, from_leader) = self.connect(address, blocks).await.map_err(|reason| {
-            format!("cannot relay an observer to the leader at {}:{}: {reason}", address.host, address.quorum_port)
-        })?;
-        let from = observer.peer_addr();
+    async fn relay(&self, observer: &Connection, from_observer: Bytes, address: &MemberAddress, blocks: &Blocks) {
+        let (from, MemberAddress { host, quorum_port, .. }) = (observer.peer_addr(), address);
+        let (leader, from_leader) = match self.connect(address, blocks).await {
+            Ok(connected) => connected,
+            Err(reason) => {
+                if self.peers.should_log(from, &reason) {
+                    tracing::warn!(%from, "cannot relay an observer to the leader at {host}:{quorum_port}: {reason}");
+                }
+                return;
+            }
+        };
         tracing::info!(%from, leader = %leader.peer_addr(), "relaying an observer to the leader");
         let stall_max = self.settings.stall_max;
         let to_leader = copy(observer, &leader, from_observer, blocks, stall_max);
         let to_observer = copy(&leader, observer, from_leader, blocks, stall_max);
         let reason = future::or(to_leader, to_observer).await.err().unwrap_or(LinkError::Closed);
         tracing::info!(%from, "stopped relaying an observer: {reason}");
-        Ok(())
     }
 
     /// Connects to the leader with this member's credentials. Also returns the bytes that have arrived after the login.

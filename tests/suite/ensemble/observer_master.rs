@@ -11,21 +11,15 @@ use support::server::{Kind, free_address};
 
 use crate::{tls, under_test};
 
-/// Returns a run with three voters of one kind and two ZooKeeper observers, which `other` replaces.
-fn with_two_observers(voter: Kind, other: Kind) -> Run {
-    let kinds = [vec![voter; 3], vec![Kind::ZooKeeper395; 2]].concat();
-    Run { observers: 2, observer_master_port: Some(free_address().port()), other, ..Run::new(&kinds, 1) }
-}
-
 #[test]
 fn voters_migrate_before_their_observers() {
-    scenario::named("rolling").expect("it exists")(&with_two_observers(Kind::ZooKeeper395, under_test()));
+    let mut run = Run::new(&vec![Kind::ZooKeeper395; 5], 1);
+    (run.observers, run.observer_master_port, run.other) = (2, Some(free_address().port()), under_test());
+    scenario::named("rolling").expect("it exists")(&run);
 }
 
-/// The observers run ZooKeeper throughout, while the voters roll back and migrate again.
-#[test]
-fn voters_roll_back_and_migrate_with_tls_and_sasl() {
-    let authority = Authority::new();
+/// Returns settings that require TLS and SASL between five members.
+fn secured(authority: &Authority) -> Settings {
     let hosts = [2, 3, 4, 5].map(|host| format!(",IP:127.0.0.{host}")).concat();
     authority.issue("server", "/CN=localhost", &format!("{LOOPBACK}{hosts}"));
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
@@ -36,19 +30,17 @@ fn voters_roll_back_and_migrate_with_tls_and_sasl() {
     fs::write(&login_file, logins).expect("the test's directory is writable");
     let switches =
         ["sslQuorum", "quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl"];
-    let mut run = with_two_observers(under_test(), Kind::ZooKeeper395);
-    run.lines = tls::member_lines(&authority);
-    run.lines.extend(switches.map(|key| (key.into(), "true".into())));
-    run.properties.push(("java.security.auth.login.config".into(), login_file.display().to_string()));
-    scenario::named("rolling").expect("it exists")(&run);
+    let lines = tls::member_lines(authority).into_iter().chain(switches.map(|key| (key.into(), "true".into())));
+    let settings = Settings::new().property("java.security.auth.login.config", login_file.display());
+    lines.fold(settings, |settings, (key, value)| settings.line(&key, value))
 }
 
-/// An observer picks a voter at random, so only member 0 gets the port here.
+/// An observer picks a voter at random, so only member 0 gets the port here. Member 3 is an observer that migrated first.
 #[test]
-fn an_observer_keeps_its_session_through_one_voter_under_every_leader() {
-    let port = free_address().port();
+fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
+    let (authority, port) = (Authority::new(), free_address().port());
     let kinds = [under_test(), under_test(), Kind::ZooKeeper395, under_test(), Kind::ZooKeeper395];
-    let mut ensemble = Ensemble::prepare(&kinds, Settings::new().observers(2).observer_master_port(port));
+    let mut ensemble = Ensemble::prepare(&kinds, secured(&authority).observers(2).observer_master_port(port));
     for voter in [1, 2] {
         ensemble.change_settings(voter, |settings| settings.line("observerMasterPort", 0));
     }
