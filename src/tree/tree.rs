@@ -192,6 +192,19 @@ impl Tree {
         self.size_bytes
     }
 
+    /// Returns the estimated memory of the znodes, their index and their ACLs.
+    #[inline]
+    pub fn memory_bytes(&self) -> u64 {
+        self.nodes_bytes + self.acls.bytes()
+    }
+
+    /// Returns the memory without everything that may exceed a limit: ephemerals, containers and ACLs. It visits those nodes.
+    pub fn memory_bytes_without_reserve(&self) -> u64 {
+        let sets = [&self.ephemeral_ids, &self.containers].into_iter();
+        let ids = sets.flat_map(|set| core::iter::successors(set.next_from(0), |id| set.next_from(id + 1)));
+        self.nodes_bytes - ids.map(|id| memory::of_node(&self.slab[id])).sum::<u64>()
+    }
+
     /// Returns the number of ephemerals across all sessions.
     pub fn ephemeral_count(&self) -> usize {
         self.ephemeral_ids.len()
