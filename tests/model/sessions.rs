@@ -18,6 +18,7 @@ use state::{Conn, FOLLOWERS, Leader, Request, Stage, State, Txn, Write};
 const AT_MOST_ONCE: &str = "a write takes effect at most once";
 const IN_ORDER: &str = "writes take effect in order, and a connection skips none";
 const NOT_AFTER_RESUME: &str = "no write takes effect after its session has resumed elsewhere";
+const OWN_REPLY: &str = "no write of an earlier connection can answer a request";
 
 /// The bounds of a search.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +49,8 @@ enum Bug {
     MoveOvertakes,
     /// A member sends a client's revalidation to a ZooKeeper leader without a sync.
     ResumeOvertakes,
+    /// A member opens a connection as soon as a ZooKeeper leader has revalidated it.
+    OpensWithoutSync,
     /// A member sends no sync for forwarded writes that it has discarded.
     ForgetsDiscards,
     /// A member opens a connection while it waits for another revalidation.
@@ -196,6 +199,9 @@ impl Model for Sessions {
                 let is_moved = |conn: u8| state.conns[usize::from(conn)].moved_after.is_some();
                 state.committed().iter().any(|txn| matches!(txn, Txn::Write { conn, .. } if is_moved(*conn)))
             }));
+        } else {
+            // Only clients reuse their xids. The proxy assigns its own.
+            properties.push(Property::always(OWN_REPLY, |_, state: &State| !state.may_confuse_replies()));
         }
         properties
     }

@@ -293,6 +293,7 @@ impl Requests<'_> {
             // The backup may have timed out.
             SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),
             SyncWaiter::Revalidation(resumption) => self.send_revalidation(resumption),
+            SyncWaiter::Revalidated { session, is_valid } => self.finish_revalidation(session, is_valid),
         }
     }
 }

@@ -45,7 +45,12 @@ impl Sessions {
             }
         }
         let has_fence = state.leader.log[state.committed().len()..].iter().any(|txn| matches!(txn, Txn::Fence { .. }));
-        self.reply(state, member, Reply::Revalidated { conn, is_valid }, has_fence && !self.has(Bug::ReplyBeforeFence));
+        let is_waiting = match is_ringkeeper {
+            true => has_fence && !self.has(Bug::ReplyBeforeFence),
+            // The member syncs before it acts on the reply.
+            false => state.committed().len() < state.leader.log.len() && !self.has(Bug::OpensWithoutSync),
+        };
+        self.reply(state, member, Reply::Revalidated { conn, is_valid }, is_waiting);
     }
 
     pub(super) fn refuses_move(&self, state: &State, conn: u8, len: usize) -> bool {

@@ -157,6 +157,16 @@ impl State {
         self.leader.log[..len].iter().skip(seen.into()).any(|txn| matches!(txn, Txn::Fence { is_by_client: true, .. }))
     }
 
+    /// Returns whether a member waits for a write, but has yet to apply one that an earlier connection sent elsewhere.
+    pub fn may_confuse_replies(&self) -> bool {
+        self.followers.iter().any(|Follower { applied, forwarded, .. }| {
+            self.leader.log[usize::from(*applied)..].iter().any(|txn| {
+                let &Txn::Write { conn, write, .. } = txn else { return false };
+                !forwarded.contains(&(conn, write)) && forwarded.iter().any(|(_, it)| it.reconnects > write.reconnects)
+            })
+        })
+    }
+
     pub fn committed(&self) -> &[Txn] {
         &self.leader.log[..self.leader.committed.into()]
     }

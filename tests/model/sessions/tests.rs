@@ -1,6 +1,6 @@
 //! The searches of the model of a session.
 
-use super::{AT_MOST_ONCE, Bug, IN_ORDER, NOT_AFTER_RESUME, Sessions};
+use super::{AT_MOST_ONCE, Bug, IN_ORDER, NOT_AFTER_RESUME, OWN_REPLY, Sessions};
 use crate::search::{assert_safe, assert_violates};
 
 /// The client reconnects once, while its proxy moves the session once. All leaders run Ringkeeper.
@@ -28,22 +28,22 @@ fn two_reconnects_are_safe() {
 
 #[test]
 fn two_reconnects_are_safe_under_any_leaders() {
-    assert_safe(ZOOKEEPER_RECONNECTS, 69_934);
+    assert_safe(ZOOKEEPER_RECONNECTS, 65_104);
 }
 
 #[test]
 fn three_reconnects_are_safe_under_any_leaders() {
-    assert_safe(HANDSHAKES, 297_817);
+    assert_safe(HANDSHAKES, 288_341);
 }
 
 #[test]
 fn one_reconnect_is_safe_under_any_leaders() {
-    assert_safe(MIXED_RECONNECT, 23_150);
+    assert_safe(MIXED_RECONNECT, 22_202);
 }
 
 #[test]
 fn two_moves_are_safe_under_any_leaders() {
-    assert_safe(MIXED_MOVES, 794_407);
+    assert_safe(MIXED_MOVES, 784_584);
 }
 
 /// The exception in docs/reference/proxy.md.
@@ -120,4 +120,9 @@ fn a_connection_that_skips_an_epoch_is_found() {
 #[test]
 fn a_connection_that_opens_before_the_last_revalidation_is_found() {
     assert_violates(Sessions { bug: Some(Bug::AttachesEarly), elections_max: 0, ..HANDSHAKES }, NOT_AFTER_RESUME);
+}
+
+#[test]
+fn a_connection_that_opens_before_earlier_writes_commit_is_found() {
+    assert_violates(Sessions { bug: Some(Bug::OpensWithoutSync), ..MIXED_RECONNECT }, OWN_REPLY);
 }

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 
 use futures_channel::oneshot;
-use ids::Zxid;
+use ids::{SessionId, Zxid};
 
 use crate::mailbox::messages::ReplyTo;
 use crate::replica::sessions::pending::Resumption;
@@ -23,6 +23,8 @@ pub enum SyncWaiter {
     Backup(oneshot::Sender<Zxid>),
     /// A revalidation that must not overtake the requests in a ZooKeeper leader's queue.
     Revalidation(Resumption),
+    /// A ZooKeeper leader's reply to a revalidation, which may have overtaken the session's earlier transactions.
+    Revalidated { session: SessionId, is_valid: bool },
 }
 
 /// The syncs in each stage, oldest first.

@@ -175,7 +175,17 @@ impl Requests<'_> {
     }
 
     /// Handles the leader's reply on a learner.
+    ///
+    /// Under a ZooKeeper leader, a sync takes the place of the fence. A write of the previous connection could otherwise
+    /// commit after the handshake, and answer a new request that has the same xid.
     pub fn on_revalidated(&mut self, session: SessionId, is_valid: bool) {
+        match matches!(self.role, Role::Learner(_, revalidations) if revalidations.is_unfenced()) {
+            true => self.sync(SyncWaiter::Revalidated { session, is_valid }),
+            false => self.finish_revalidation(session, is_valid),
+        }
+    }
+
+    pub(super) fn finish_revalidation(&mut self, session: SessionId, is_valid: bool) {
         let Role::Learner(_, revalidations) = self.role else { return };
         let Some((origin, timeout_ms, is_last)) = revalidations.pop(session) else { return };
         if !is_valid {

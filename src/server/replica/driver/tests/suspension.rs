@@ -21,6 +21,9 @@ impl Harness {
         bench.activate(EPOCH);
         bench.attach(1);
         bench.handler().on_revalidated(SESSION, true);
+        if !is_ringkeeper {
+            bench.handler().on_synced();
+        }
         bench.write(1, 1);
         bench.write(1, 2);
         bench.sent();
@@ -408,6 +411,21 @@ fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
         bench.handler().on_synced();
         assert_eq!(bench.requests(), ["revalidate"]);
     }
+}
+
+/// Regression: the client started its xids again, and its first write got the reply of one from its previous connection.
+#[test]
+fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
+    let (mut bench, (zxid, cxid, op)) = (Harness::with_two_writes_under(false), second(1, Code::NoNode));
+    bench.replica.clients.abandon(SESSION);
+    bench.attach(2);
+    bench.handler().on_synced();
+    bench.handler().on_revalidated(SESSION, true);
+    bench.proposal(zxid, cxid, op);
+    bench.receive(Packet::Commit { zxid });
+    assert_eq!(bench.sent(), ["apply"]);
+    bench.handler().on_synced();
+    assert!(bench.sent()[0].starts_with("SessionGranted"));
 }
 
 /// Regression: the reply was valid, and if the dismissal after it was lost, the proxy wrote under the next leader.
