@@ -114,6 +114,8 @@ def main() -> None:
     def on_state(state: str) -> None:
         fail(f"the state changed to {state}")
 
+    # start() can return before kazoo has reported the connection to its listeners, but a reply cannot.
+    zk.exists("/")
     zk.add_listener(on_state)
     for path in (HOME, COUNTER, f"{HOME}/items"):
         zk.create(path, acl=CREATOR_ALL_ACL)

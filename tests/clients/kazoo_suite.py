@@ -31,7 +31,11 @@ def client(hosts=None, start=True, **options):
     made = KazooClient(hosts=hosts or HOSTS, **options)
     CLIENTS.append(made)
     if start:
+        connected = threading.Event()
+        made.add_listener(lambda _: connected.set())
         made.start(timeout=LIMIT)
+        # start() can return before the listeners are called. One that a test adds must not see that first change.
+        assert connected.wait(LIMIT)
     return made
 
 
