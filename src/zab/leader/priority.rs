@@ -37,16 +37,18 @@ impl Leader {
         }
     }
 
-    /// Returns the best voter above the priority `own` that has kept up for `wait_ms`. Returns `None` during a member
+    /// Returns the best voter above the priority `own` that has kept up for its `wait_ms`. Returns `None` during a member
     /// change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot transfer.
-    pub(crate) fn better_leader(&self, own: Priority, wait_ms: i64, now: Millis) -> Option<Sid> {
+    pub(crate) fn better_leader(&self, own: Priority, wait_ms: impl Fn(Sid) -> i64, now: Millis) -> Option<Sid> {
         let is_harmed = |handler: &LearnerHandler| {
             !handler.is_ringkeeper || (handler.sync_kind == Some(SyncKind::Snap) && !handler.has_taken)
         };
         if self.electorate.proposed().is_some() || self.handlers.values().any(is_harmed) {
             return None;
         }
-        let is_due = |handler: &&LearnerHandler| handler.steady_since.is_some_and(|since| now >= since.plus(wait_ms));
+        let is_due = |handler: &&LearnerHandler| {
+            handler.steady_since.is_some_and(|since| now >= since.plus(wait_ms(handler.sid)))
+        };
         let better = self.handlers.values().filter(|handler| handler.priority > own && self.can_succeed(handler));
         better.filter(is_due).max_by_key(|handler| (handler.priority, handler.sid)).map(|handler| handler.sid)
     }

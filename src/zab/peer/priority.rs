@@ -1,7 +1,9 @@
 //! Automatic handovers to a voter with a higher leader priority.
 //!
-//! Invariant: the wait before such a handover outlasts the term and doubles each time, so a preferred member that keeps
-//! failing cannot cause constant elections.
+//! Invariant: the wait before such a handover outlasts the term and doubles each time for that voter, so a preferred member
+//! that keeps failing cannot cause constant elections.
+
+use alloc::collections::BTreeMap;
 
 use ids::{Millis, Sid};
 
@@ -19,15 +21,15 @@ const WAIVED_MS: i64 = 60_000;
 /// This member's recent automatic handovers.
 #[derive(Debug, Default)]
 pub(super) struct HandoverBackoff {
-    /// The time of the last one, and the wait that preceded it.
-    last: Option<(Millis, i64)>,
+    /// For each successor, the time of the last one and the wait that preceded it.
+    last: BTreeMap<Sid, (Millis, i64)>,
     /// When this member was named as the successor, unless it has led since.
     pub named_at: Option<Millis>,
 }
 
 impl HandoverBackoff {
-    fn wait_ms(&self, first_ms: i64, now: Millis) -> i64 {
-        let recent = self.last.filter(|(at, _)| now < at.plus(RESET_AFTER_MS));
+    fn wait_ms(&self, successor: Sid, first_ms: i64, now: Millis) -> i64 {
+        let recent = self.last.get(&successor).filter(|(at, _)| now < at.plus(RESET_AFTER_MS));
         recent.map_or(first_ms, |(_, wait_ms)| wait_ms.saturating_mul(2).min(WAIT_MAX_MS))
     }
 }
@@ -51,12 +53,13 @@ impl Peer {
     /// that voter. Call this after each tick.
     pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
         let PeerMode::Leading(leader) = &mut self.mode else { return None };
-        let wait_ms = self.handover_backoff.wait_ms(self.limits.priority_wait_ms, now);
+        let wait_ms = |sid| self.handover_backoff.wait_ms(sid, self.limits.priority_wait_ms, now);
         let successor = leader.better_leader(own, wait_ms, now)?;
         if !leader.hand_over_to(&[successor], now, out) {
             return None;
         }
-        self.handover_backoff.last = Some((now, wait_ms));
+        let waited_ms = wait_ms(successor);
+        self.handover_backoff.last.insert(successor, (now, waited_ms));
         self.after_input(now, out);
         Some(successor)
     }
@@ -70,11 +73,11 @@ mod tests {
     fn the_wait_doubles_up_to_ten_minutes_and_is_reset_after_an_hour() {
         let (mut backoff, mut now) = (HandoverBackoff::default(), Millis::new(0));
         for seconds in [10, 20, 40, 80, 160, 320, 600, 600] {
-            let wait_ms = backoff.wait_ms(10_000, now);
+            let wait_ms = backoff.wait_ms(Sid::new(1), 10_000, now);
             assert_eq!(wait_ms, seconds * 1000);
-            backoff.last = Some((now, wait_ms));
+            backoff.last.insert(Sid::new(1), (now, wait_ms));
             now = now.plus(3_599_999);
         }
-        assert_eq!(backoff.wait_ms(10_000, now.plus(1)), 10_000);
+        assert_eq!(backoff.wait_ms(Sid::new(1), 10_000, now.plus(1)), 10_000);
     }
 }

@@ -52,6 +52,22 @@ fn a_near_member_leads_within_15_s_of_a_kill_and_clients_stay_connected() {
     });
 }
 
+/// Regression: the handover after the first election doubled the wait for every successor.
+#[test]
+fn a_handover_to_one_member_does_not_delay_that_to_another() {
+    for_seeds(2, |seed| {
+        let mut ensemble = with_tie_breaker(seed);
+        for _ in 0..2 {
+            let near = 1 - ensemble.wait_for_agreement();
+            ensemble.kill(&[1 - near]);
+            let took = ensemble.wait_for("near leader", |servers| servers[near].leads);
+            assert!(took < 15 * SECOND, "{took} µs");
+            ensemble.restart(&[1 - near]);
+        }
+        assert_eq!(ensemble.metric(FAR, HANDOVERS), 2);
+    });
+}
+
 #[test]
 fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
     for_seeds(1, |seed| {
