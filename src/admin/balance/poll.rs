@@ -18,6 +18,8 @@ use crate::{AdminState, peers};
 
 /// The time between the two queries. The leader also reports a member as lagging after this long.
 const LAG_MAX: Duration = Duration::from_millis(500);
+/// The time between the second queries of two members. `srvr` would count a simultaneous query as a client.
+const STAGGER: Duration = Duration::from_millis(20);
 
 /// The response of each member by id, or `None` if its address is unknown.
 type Responses = BTreeMap<u64, Option<io::Result<ServerStats>>>;
@@ -25,7 +27,7 @@ type Responses = BTreeMap<u64, Option<io::Result<ServerStats>>>;
 /// Returns the load of all members, this one included, ordered by id.
 pub(super) async fn members(admin: &AdminState) -> Result<Vec<MemberLoad>, Failure> {
     let first = ask_all(admin).await?;
-    sleep(LAG_MAX).await;
+    sleep(LAG_MAX + STAGGER * first.range(..own_id(admin)).count() as u32).await;
     let leader_serves = admin.config.membership.as_ref().is_none_or(|membership| membership.leader_serves);
     Ok(loads(&first, &ask_all(admin).await?, leader_serves))
 }
