@@ -1,7 +1,7 @@
 //! Collects a long frame in pieces of one size. The client's connection takes over those of a reply, and frees them as it sends.
 //!
 //! A buffer that grows would leave its smaller predecessors with the allocator, and a copy would double the memory. Pieces
-//! are reused, so the memory that is counted is the memory that the process has.
+//! are reused, so the process has no more memory than is counted.
 //!
 //! Invariant: the client gets no part of a reply until all of it has arrived, so the session can move until then.
 
@@ -11,6 +11,7 @@ use proto::jute::decode;
 use proto::record::{ReplyHeader, xid};
 
 use crate::core::REPLY_HEADER_LEN;
+use crate::memory::LARGE_BYTES;
 
 /// Frames with more bytes than this are long. They would not fit into a receive buffer.
 const SHORT_LEN_MAX: usize = 64 * 1024;
@@ -29,6 +30,8 @@ pub struct LongReply {
 pub struct LongFrame {
     pub pieces: Vec<Vec<u8>>,
     missing_bytes: usize,
+    /// Whether the rest stays in the socket until there is memory for it.
+    pub is_waiting: bool,
 }
 
 impl LongReply {
@@ -49,7 +52,11 @@ impl LongFrame {
     pub fn begin(inbox: &mut ReceiveBuffer, total_len: usize, skipped_len: usize) -> Option<LongFrame> {
         (total_len > SHORT_LEN_MAX).then(|| {
             inbox.skip(skipped_len);
-            LongFrame { pieces: Vec::new(), missing_bytes: total_len - skipped_len }
+            LongFrame {
+                pieces: Vec::new(),
+                missing_bytes: total_len - skipped_len,
+                is_waiting: total_len >= LARGE_BYTES,
+            }
         })
     }
 
@@ -75,8 +82,14 @@ impl LongFrame {
         &self.pieces[0]
     }
 
+    /// Returns its memory. Unless it waits, that includes the missing bytes.
     pub fn held_bytes(&self) -> usize {
-        self.pieces.split_last().map_or(0, |(last, full)| full.len() * PIECE_BYTES + last.capacity())
+        let (full, last) = (self.pieces.len().saturating_sub(1) * PIECE_BYTES, self.pieces.last());
+        full + if self.is_waiting {
+            last.map_or(0, Vec::capacity)
+        } else {
+            last.map_or(0, Vec::len) + self.missing_bytes
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Bounds the memory in the buffers of one thread's clients.
 //!
+//! A large frame first waits for the others to pass, so that a burst of them disconnects no client.
+//!
 //! Near the bound, the clients that hold the most are disconnected, whichever client caused the excess. A few slow
 //! clients therefore cannot keep the others out. Small amounts are not counted, so ordinary requests cost nothing here.
 //!
@@ -7,6 +9,8 @@
 //! task is about to run, and the others receive nothing.
 
 use std::collections::BTreeSet;
+
+use ids::Millis;
 
 use crate::core::SessionKey;
 
@@ -16,6 +20,12 @@ const UNIT_BYTES: usize = 16 * 1024;
 const HELD_EIGHTHS_MAX: usize = 7;
 /// The part from which clients are evicted. It is lower, so that the other clients seldom have to wait for that.
 const EVICTION_EIGHTHS: usize = 6;
+/// The part above which large frames wait. It is low because a request is copied for the member, and for a move.
+const ADMISSION_EIGHTHS: usize = 2;
+/// Frames and clients with this many bytes are large. A client whose frame waits holds less of it.
+pub const LARGE_BYTES: usize = 256 * 1024;
+/// The longest wait of a client. After that, the memory is taken to belong to slow clients, which eviction removes.
+const WAIT_MAX_MS: i64 = 2_000;
 
 /// The clients that hold memory.
 #[derive(Default)]
@@ -25,6 +35,22 @@ pub struct Memory {
     total_bytes: usize,
     /// The part of the total that evicted clients hold.
     evicted_bytes: usize,
+    /// The part of the total that large clients hold.
+    large_bytes: usize,
+}
+
+/// Decides when one client may receive a large frame.
+#[derive(Default)]
+pub struct Admission {
+    /// Since when every attempt has found no room.
+    crowded_since: Option<Millis>,
+}
+
+impl Admission {
+    pub fn admits(&mut self, has_room: bool, now: Millis) -> bool {
+        self.crowded_since = (!has_room).then(|| self.crowded_since.unwrap_or(now));
+        self.crowded_since.is_none_or(|since| now >= since.plus(WAIT_MAX_MS))
+    }
 }
 
 /// Returns the part of `bytes` that is counted.
@@ -32,9 +58,14 @@ pub fn counted(bytes: usize) -> usize {
     bytes - bytes % UNIT_BYTES
 }
 
+fn large(bytes: usize) -> usize {
+    if bytes >= LARGE_BYTES { bytes } else { 0 }
+}
+
 impl Memory {
     /// Records that a client's counted memory has changed.
     pub fn update(&mut self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
+        self.large_bytes = self.large_bytes - large(before_bytes) + large(after_bytes);
         self.total_bytes -= before_bytes;
         if !self.holders.remove(&(before_bytes, key)) {
             self.evicted_bytes -= before_bytes;
@@ -55,6 +86,11 @@ impl Memory {
         Some(key)
     }
 
+    /// Returns whether the others leave room for a large frame of a client that holds `own_bytes`.
+    pub fn has_room(&self, own_bytes: usize, limit_bytes: usize) -> bool {
+        self.large_bytes - large(own_bytes) < limit_bytes / 8 * ADMISSION_EIGHTHS
+    }
+
     /// Returns whether clients must wait until evicted ones have freed their memory.
     pub fn is_exhausted(&self, limit_bytes: usize) -> bool {
         self.evicted_bytes > 0 && self.total_bytes > limit_bytes / 8 * HELD_EIGHTHS_MAX
@@ -68,6 +104,25 @@ impl Memory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: all frames of a burst were received at once, and healthy clients were evicted.
+    #[test]
+    fn a_large_frame_waits_only_for_other_large_clients() {
+        let (mut memory, limit, frame) = (Memory::default(), 16 * LARGE_BYTES, 4 * LARGE_BYTES);
+        (1..10).for_each(|key| memory.update(SessionKey(key), 0, LARGE_BYTES / 2));
+        memory.update(SessionKey(0), 0, frame);
+        assert_eq!([0, frame].map(|own| memory.has_room(own, limit)), [false, true]);
+        memory.update(SessionKey(0), frame, 0);
+        assert!(memory.has_room(0, limit));
+    }
+
+    #[test]
+    fn a_client_waits_only_once_for_memory_that_stays_in_use() {
+        let mut admission = Admission::default();
+        let attempts = [(false, 0), (false, 1_999), (false, 2_000), (false, 2_001), (true, 2_002), (false, 2_003)];
+        let admitted = attempts.map(|(has_room, ms)| admission.admits(has_room, Millis::new(ms)));
+        assert_eq!(admitted, [false, false, true, true, true, false]);
+    }
 
     #[test]
     fn the_memory_of_an_evicted_client_counts_until_it_is_freed() {

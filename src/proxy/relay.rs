@@ -24,6 +24,7 @@ use proto::jute::encode;
 use crate::core::{self, Links, Offer, Session, SessionKey};
 use crate::link::LinkEvent;
 use crate::long_frame::{LongFrame, LongReply};
+use crate::memory::Admission;
 use crate::metrics::Rejection;
 use crate::sockets::Sockets;
 use crate::worker::{Notice, Worker};
@@ -37,6 +38,8 @@ const OUTBOX_FULL_BYTES: usize = 256 * 1024;
 const INBOX_FULL_BYTES: usize = 32 * 1024;
 /// How often the proxy checks whether a client that it does not read has closed its connection.
 const CLOSE_CHECK_INTERVAL_MS: i64 = 1_000;
+/// How often a large frame checks whether there is memory for it.
+const ADMISSION_INTERVAL_MS: i64 = 10;
 /// How long one side's last frames may take to reach the other.
 const LINGER_MS: i64 = 5_000;
 /// The most rounds before other tasks can run.
@@ -69,6 +72,7 @@ pub struct Relay {
     timer: Option<(Millis, Sleep)>,
     /// The memory that is counted for this client.
     held_bytes: usize,
+    admission: Admission,
 }
 
 /// How a relay ends.
@@ -103,6 +107,7 @@ impl Relay {
             stalled_since: None,
             timer: None,
             held_bytes: 0,
+            admission: Admission::default(),
         }
     }
 
@@ -173,6 +178,7 @@ impl Relay {
         let mut is_busy = self.receive_from_member(cx, now)?;
         is_busy |= self.receive_from_client(cx, now);
         is_busy |= self.offer_requests(now);
+        is_busy |= self.admit_large_frame(now);
         is_busy |= self.send_to_member(cx);
         is_busy |= self.send_to_client(cx, now);
         if self.session.close_reason().is_some() {
@@ -191,7 +197,8 @@ impl Relay {
         if std::mem::take(&mut self.sockets.was_disconnected) {
             (self.from_member, self.long_reply) = (self.sockets.worker.inbox(), None);
         }
-        if self.sockets.unsent_to_client() >= OUTBOX_FULL_BYTES {
+        let is_waiting = self.long_reply.as_ref().is_some_and(|reply| reply.rest.is_waiting);
+        if is_waiting || self.sockets.unsent_to_client() >= OUTBOX_FULL_BYTES {
             return Ok(false);
         }
         match self.sockets.member.poll_event(cx, &mut self.from_member) {
@@ -250,7 +257,7 @@ impl Relay {
     }
 
     fn receive_from_client(&mut self, cx: &mut Context<'_>, now: Millis) -> bool {
-        if self.is_drained || self.is_inbox_full() {
+        if self.is_drained || self.is_inbox_full() || self.long_request.as_ref().is_some_and(|it| it.is_waiting) {
             return false;
         }
         let Poll::Ready(received) = self.sockets.client.poll_receive(cx, &mut self.from_client) else { return false };
@@ -341,8 +348,9 @@ impl Relay {
         let stall_ends = self.stalled_since.map(|since| since.plus(send_timeout_ms()));
         let linger_ends = self.left_at.map(|at| at.plus(LINGER_MS));
         let close_check = self.is_inbox_full().then(|| now.plus(CLOSE_CHECK_INTERVAL_MS));
-        let Some(next) = [self.session.deadline(), stall_ends, linger_ends, close_check].into_iter().flatten().min()
-        else {
+        let admission = self.waiting_frame().map(|_| now.plus(ADMISSION_INTERVAL_MS));
+        let deadlines = [self.session.deadline(), stall_ends, linger_ends, close_check, admission];
+        let Some(next) = deadlines.into_iter().flatten().min() else {
             self.timer = None;
             return Ok(false);
         };
@@ -379,6 +387,17 @@ impl Relay {
             &mut self.session,
             &mut core::Context { pool: &mut worker.pool.borrow_mut(), links: &mut self.sockets, now },
         );
+    }
+
+    fn waiting_frame(&mut self) -> Option<&mut LongFrame> {
+        self.long_reply.iter_mut().map(|reply| &mut reply.rest).chain(&mut self.long_request).find(|it| it.is_waiting)
+    }
+
+    /// Returns whether a frame has stopped waiting for memory.
+    fn admit_large_frame(&mut self, now: Millis) -> bool {
+        self.waiting_frame().is_some()
+            && self.admission.admits(self.sockets.worker.has_room(self.held_bytes), now)
+            && self.waiting_frame().is_some_and(|frame| std::mem::take(&mut frame.is_waiting))
     }
 
     fn count_memory(&mut self) {

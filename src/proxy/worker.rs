@@ -189,6 +189,11 @@ impl Worker {
         }
     }
 
+    /// Returns whether there is memory for a large frame of a client that holds `own_bytes`.
+    pub fn has_room(&self, own_bytes: usize) -> bool {
+        self.memory.borrow().has_room(own_bytes, self.buffer_bytes_max())
+    }
+
     /// Returns whether clients must wait until evicted ones have freed their memory.
     pub fn is_out_of_memory(&self) -> bool {
         self.memory.borrow().is_exhausted(self.buffer_bytes_max())
