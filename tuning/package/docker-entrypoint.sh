@@ -75,6 +75,9 @@ check_env_file() {
     if LC_ALL=C grep -qaP '^[^#]*\xC2\xA0' "$1"; then
         fail "$1 has a no-break space, which does not separate options; replace it with an ordinary space"
     fi
+    if grep -qE '^\s*(export\s+)?\w*JVMFLAGS=[[:alnum:]./:=_+-]*\s+-[DX]' "$1"; then
+        fail "$1 sets several options without quotes, so bash would drop them; put the value in quotes"
+    fi
     bash -O extglob -n "$1" || fail "$1 is not a valid bash script; correct the line above"
 }
 
@@ -339,6 +342,7 @@ if lacks_configuration; then
     # An unchanged file is not written again, because the volume may be full.
     if [ "$(write_configuration)" != "$(cat "$configuration" 2>/dev/null)" ]; then
         # Write atomically. Otherwise the next start could mistake a partial file for the operator's configuration.
+        touch "$configuration.new" || fail "make ${configuration%/*} writable for user $(id -u)"
         write_configuration >"$configuration.new"
         mv -f "$configuration.new" "$configuration"
     fi
