@@ -1,6 +1,6 @@
 //! Bounds the memory in the buffers of one thread's clients.
 //!
-//! A large frame first waits for the others to pass, so that a burst of them disconnects no client.
+//! A large frame first waits for the others to pass, so that a short burst of them disconnects no client.
 //!
 //! Near the bound, the clients that hold the most are disconnected, whichever client caused the excess. A few slow
 //! clients therefore cannot keep the others out. Small amounts are not counted, so ordinary requests cost nothing here.
@@ -26,6 +26,8 @@ const ADMISSION_EIGHTHS: usize = 2;
 pub const LARGE_BYTES: usize = 256 * 1024;
 /// The longest wait of a client. After that, the memory is taken to belong to slow clients, which eviction removes.
 const WAIT_MAX_MS: i64 = 2_000;
+/// After this long without a large frame, a client waits again.
+const BURST_GAP_MS: i64 = 5_000;
 
 /// The clients that hold memory.
 #[derive(Default)]
@@ -42,14 +44,15 @@ pub struct Memory {
 /// Decides when one client may receive a large frame.
 #[derive(Default)]
 pub struct Admission {
-    /// Since when every attempt has found no room.
-    crowded_since: Option<Millis>,
+    /// The first and the last of the recent attempts, none of which has found room.
+    crowded: Option<(Millis, Millis)>,
 }
 
 impl Admission {
     pub fn admits(&mut self, has_room: bool, now: Millis) -> bool {
-        self.crowded_since = (!has_room).then(|| self.crowded_since.unwrap_or(now));
-        self.crowded_since.is_none_or(|since| now >= since.plus(WAIT_MAX_MS))
+        let since = self.crowded.filter(|(_, last)| now < last.plus(BURST_GAP_MS)).map_or(now, |(first, _)| first);
+        self.crowded = (!has_room).then_some((since, now));
+        has_room || now >= since.plus(WAIT_MAX_MS)
     }
 }
 
@@ -122,6 +125,7 @@ mod tests {
         let attempts = [(false, 0), (false, 1_999), (false, 2_000), (false, 2_001), (true, 2_002), (false, 2_003)];
         let admitted = attempts.map(|(has_room, ms)| admission.admits(has_room, Millis::new(ms)));
         assert_eq!(admitted, [false, false, true, true, true, false]);
+        assert!(!admission.admits(false, Millis::new(10_000)), "this is another burst");
     }
 
     #[test]
