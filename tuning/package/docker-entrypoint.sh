@@ -75,7 +75,8 @@ check_env_file() {
     if LC_ALL=C grep -qaP '^[^#]*\xC2\xA0' "$1"; then
         fail "$1 has a no-break space, which does not separate options; replace it with an ordinary space"
     fi
-    if grep -qE '^\s*(export\s+)?\w*JVMFLAGS=[[:alnum:]./:=_+-]*\s+-[DX]' "$1"; then
+    # Matches one shell word, and then an option. \x27 is the single quote, and \x60 the backtick.
+    if LC_ALL=C grep -qaP '^\s*(export\s+)?(SERVER_)?JVMFLAGS\+?=([^\s"\x27\\(\x60;{]|\{\w+\}|"[^"\\(\x60]*"|\x27[^\x27]*\x27)*\s+-' "$1"; then
         fail "$1 sets several options without quotes, so bash would drop them; put the value in quotes"
     fi
     bash -O extglob -n "$1" || fail "$1 is not a valid bash script; correct the line above"

@@ -157,7 +157,7 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
         (0o644, "JVMFLAGS='-Da", "not a valid bash script"),
         (0o644, "JVMFLAGS=-Da\r\n", "Unix line endings"),
         (0o644, "JVMFLAGS=-Xmx1g\u{a0}-Da", "no-break space"),
-        (0o644, "SERVER_JVMFLAGS=-Da -Db", "put the value in quotes"),
+        (0o644, "SERVER_JVMFLAGS=$SERVER_JVMFLAGS' -Da=b,c' -Db", "put the value in quotes"),
         (0o644, "exit 0", "must run to its end"),
         (0o644, "\u{feff}JVMFLAGS=-Da", "byte order mark"),
     ] {
