@@ -17,8 +17,12 @@ use ids::Sid;
 use proto::record::{GetDataResponse, ReconfigRequest, Request};
 use tree::code::Code;
 use tree::tree::CONFIG;
-use zab::change::{ChangeError, MembershipChange};
-use zab::config::{EnsembleConfig, MemberSpec};
+#[doc(inline)]
+pub use zab::{
+    change::{ChangeError, MembershipChange},
+    config::{ConfigTextError, EnsembleConfig, MemberAddress, MemberSpec},
+    quorum::QuorumVerifier,
+};
 
 use crate::connect_string::Address;
 use crate::core::Failure;
@@ -196,7 +200,10 @@ const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
         "the new configuration has no quorum of connected, synced members; start the missing members first",
     ),
     (Code::ReconfigInProgress, "another reconfiguration is in progress"),
-    (Code::NoAuth, "no permission to write /zookeeper/config; give credentials with --auth"),
+    (
+        Code::NoAuth,
+        "no permission to write /zookeeper/config: the credentials are missing, wrong or insufficient; check --auth",
+    ),
     (Code::BadVersion, "the configuration version does not match"),
     (Code::ReconfigDisabled, "the servers have reconfigEnabled=false; set it to true, and restart them one at a time"),
     (
@@ -474,10 +481,7 @@ mod tests {
         let with = |objections, change| text(ReconfigPreview { objections, ..outlook(change, TWO_UP) });
         assert!(with(objections, change).contains("change: the servers have reconfigEnabled=false;"));
         let objections = PreflightErrors { first: None, ..objections };
-        assert!(
-            with(objections, change)
-                .ends_with("change: no permission to write /zookeeper/config; give credentials with --auth.")
-        );
+        assert!(with(objections, change).contains("change: no permission to write /zookeeper/config"));
         let few = MembershipChange { leaving: Some("1,2"), ..MembershipChange::default() };
         assert!(
             with(objections, few).contains("change: too few voters: the new configuration has 1, but needs at least 2"),
