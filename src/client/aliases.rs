@@ -21,8 +21,8 @@ impl Core {
         self.on_writable_server(server, now, out);
     }
 
-    pub fn bring(&mut self, introduction: Option<GssContext>) {
-        self.set_gss_context(introduction);
+    pub fn bring(&mut self, context: Option<GssContext>) {
+        self.set_gss_context(context);
     }
 }
 

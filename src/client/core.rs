@@ -142,9 +142,9 @@ pub struct Core {
 
 impl Core {
     /// Creates a session that is not yet connected. The first call to [`on_time`](Core::on_time) starts connecting.
-    pub fn new(servers: Servers, wishes: SessionConfig, now: Millis) -> Core {
+    pub fn new(servers: Servers, config: SessionConfig, now: Millis) -> Core {
         Core {
-            config: wishes,
+            config,
             servers,
             phase: Phase::Backoff(now),
             established: None,
@@ -287,12 +287,12 @@ impl Core {
     }
 
     /// Adds credentials for this and every later connection. If a server rejects them, the session ends.
-    pub fn authenticate(&mut self, scheme: &str, proof: &[u8], now: Millis, out: &mut Vec<Action>) {
-        self.config.identities.push((scheme.into(), proof.into()));
+    pub fn authenticate(&mut self, scheme: &str, secret: &[u8], now: Millis, out: &mut Vec<Action>) {
+        self.config.identities.push((scheme.into(), secret.into()));
         match self.phase {
             // SASL must be the first exchange on a connection, so reconnect.
             Phase::Serving(_) if scheme == SASL => self.disconnect(now, out),
-            Phase::Serving(_) => out.push(Action::Send(auth_frame(scheme, proof))),
+            Phase::Serving(_) => out.push(Action::Send(auth_frame(scheme, secret))),
             _ => {}
         }
     }
@@ -554,9 +554,9 @@ impl Core {
 pub fn fuzz_answers(bytes: &[u8]) {
     let server = Address { host: "a".into(), port: 1 };
     let servers = Servers::new(vec![server], Policy::Random, 0);
-    let wishes = SessionConfig::with_timeout(10_000);
+    let config = SessionConfig::with_timeout(10_000);
     let (now, mut out) = (Millis::new(0), Vec::new());
-    let mut core = Core::new(servers, wishes, now);
+    let mut core = Core::new(servers, config, now);
     for path in ["/a", "/b"] {
         core.submit(&Request::Exists(ExistsRequest { path: path.into(), watch: true }), now, &mut out);
     }

@@ -95,7 +95,7 @@ pub struct ReconfigPreview {
     next: Result<EnsembleConfig, ChangeError>,
     /// `None` if no leader reported the members' status.
     leader_report: Option<LeaderReport>,
-    objections: PreflightErrors,
+    preflight_errors: PreflightErrors,
 }
 
 /// Reads the current configuration.
@@ -140,7 +140,7 @@ pub async fn change(
 /// If the server does not respond.
 pub async fn preflight(
     client: &Client,
-    wish: &MembershipChange<'_>,
+    requested: &MembershipChange<'_>,
     now: &EnsembleConfig,
     if_version: Option<u64>,
 ) -> Result<PreflightErrors, ClientError> {
@@ -148,7 +148,7 @@ pub async fn preflight(
         return Ok(PreflightErrors { first: Some(Code::Unimplemented.to_i32()), last: None });
     }
     let is_outdated = if_version.is_some_and(|version| version != now.version());
-    let first = match change(client, wish, Some(NO_VERSION)).await {
+    let first = match change(client, requested, Some(NO_VERSION)).await {
         Ok(_) => None,
         Err(ClientError::Refused { code, .. }) => unexpected_error(code),
         Err(error) => return Err(error),
@@ -161,7 +161,7 @@ pub async fn preflight(
     Ok(PreflightErrors { first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())), last })
 }
 
-/// Returns the minimum number of voters that the leader requires of `wish`: 2, or 1 with `standaloneEnabled=false`.
+/// Returns the minimum number of voters that the leader requires of `requested`: 2, or 1 with `standaloneEnabled=false`.
 ///
 /// Servers do not report that setting. If it matters, this proposes a single voter that is not connected. A leader that
 /// allows a single voter then objects to the missing quorum instead of the number.
@@ -170,13 +170,13 @@ pub async fn preflight(
 /// If the server does not respond.
 pub async fn voters_min(
     client: &Client,
-    wish: &MembershipChange<'_>,
+    requested: &MembershipChange<'_>,
     now: &EnsembleConfig,
 ) -> Result<usize, ClientError> {
     if now.voters().len() == 1 {
         return Ok(1);
     }
-    if !matches!(wish.apply(now, now.version(), 2), Err(ChangeError::Voters { found: 1, .. })) {
+    if !matches!(requested.apply(now, now.version(), 2), Err(ChangeError::Voters { found: 1, .. })) {
         return Ok(2);
     }
     let probe = MembershipChange { members: Some(ABSENT_VOTER), ..MembershipChange::default() };
@@ -227,10 +227,10 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     let client = client.without_chroot();
     let (mut known, mut seen, events) = (servers.to_vec(), None, client.events());
     loop {
-        let happened = client.change_count();
-        let is_told = std::iter::from_fn(|| events.take()).any(|event| &*event.path == CONFIG);
+        let changes = client.change_count();
+        let has_changed = std::iter::from_fn(|| events.take()).any(|event| &*event.path == CONFIG);
         let session = client.session();
-        if session.is_some() && (is_told || seen != session) {
+        if session.is_some() && (has_changed || seen != session) {
             // A client that may not read the configuration keeps its current list.
             let node = client.get(CONFIG, true).await.ok().flatten();
             let members = node.and_then(|node| parse(&node.data).ok()).map_or(Vec::new(), |config| {
@@ -243,7 +243,7 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
             }
             seen = session;
         }
-        client.wait_for_change(happened).await;
+        client.wait_for_change(changes).await;
     }
 }
 
@@ -291,16 +291,16 @@ impl ReconfigPreview {
         change: &MembershipChange<'_>,
         voters_min: usize,
         leader_report: Option<LeaderReport>,
-        objections: PreflightErrors,
+        preflight_errors: PreflightErrors,
     ) -> ReconfigPreview {
         let next = change.apply(&now, now.version(), voters_min).map(|next| EnsembleConfig::clone(&next));
-        ReconfigPreview { now, next, leader_report, objections }
+        ReconfigPreview { now, next, leader_report, preflight_errors }
     }
 
     /// Predicts the result of the change, as far as it can be known.
     pub fn predict(&self) -> ReconfigPrediction {
         let refused = |code: &i32| ReconfigPrediction::Refused(explain(*code));
-        if let Some(code) = &self.objections.first {
+        if let Some(code) = &self.preflight_errors.first {
             return refused(code);
         }
         let next = match &self.next {
@@ -308,7 +308,7 @@ impl ReconfigPreview {
             Err(error) => return ReconfigPrediction::Refused(error.to_string()),
         };
         let quorum = self.has_quorum(next);
-        match &self.objections.last {
+        match &self.preflight_errors.last {
             _ if quorum == Some(false) => refused(&Code::NewConfigNoQuorum.to_i32()),
             Some(code) => refused(code),
             None if quorum == Some(true) => ReconfigPrediction::Accepted,
@@ -475,16 +475,17 @@ mod tests {
     #[test]
     fn the_error_that_the_leader_checks_first_is_reported() {
         let change = MembershipChange { leaving: Some("1"), ..MembershipChange::default() };
-        let objections =
+        let preflight_errors =
             PreflightErrors { first: Some(Code::ReconfigDisabled.to_i32()), last: Some(Code::NoAuth.to_i32()) };
         let text = |outlook: ReconfigPreview| outlook.to_string();
-        let with = |objections, change| text(ReconfigPreview { objections, ..outlook(change, TWO_UP) });
-        assert!(with(objections, change).contains("change: the servers have reconfigEnabled=false;"));
-        let objections = PreflightErrors { first: None, ..objections };
-        assert!(with(objections, change).contains("change: no permission to write /zookeeper/config"));
+        let with = |preflight_errors, change| text(ReconfigPreview { preflight_errors, ..outlook(change, TWO_UP) });
+        assert!(with(preflight_errors, change).contains("change: the servers have reconfigEnabled=false;"));
+        let preflight_errors = PreflightErrors { first: None, ..preflight_errors };
+        assert!(with(preflight_errors, change).contains("change: no permission to write /zookeeper/config"));
         let few = MembershipChange { leaving: Some("1,2"), ..MembershipChange::default() };
         assert!(
-            with(objections, few).contains("change: too few voters: the new configuration has 1, but needs at least 2"),
+            with(preflight_errors, few)
+                .contains("change: too few voters: the new configuration has 1, but needs at least 2"),
             "the leader checks the member list first"
         );
     }
@@ -496,10 +497,15 @@ mod tests {
             outlook(MembershipChange { joining: Some("server.1=a:1:2;4"), ..MembershipChange::default() }, behind);
         assert!(matches!(three.predict(), ReconfigPrediction::Unknown(_)), "{three}");
         let now = EnsembleConfig::parse(&format!("{NOW}\nserver.4=d:1:2:observer;3")).unwrap();
-        let wish =
+        let requested =
             MembershipChange { joining: Some("server.4=d:1:2;3"), leaving: Some("1,2"), ..MembershipChange::default() };
-        let outlook =
-            ReconfigPreview::new(now, &wish, 2, leader_report("zk_member_4_state\tup\n"), PreflightErrors::default());
+        let outlook = ReconfigPreview::new(
+            now,
+            &requested,
+            2,
+            leader_report("zk_member_4_state\tup\n"),
+            PreflightErrors::default(),
+        );
         assert!(is_refused(&outlook), "{outlook}");
     }
 }

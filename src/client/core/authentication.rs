@@ -17,8 +17,8 @@ impl Core {
     }
 
     /// For drivers: supplies the Kerberos context for the new connection.
-    pub fn set_gss_context(&mut self, introduction: Option<GssContext>) {
-        self.gss_context = introduction;
+    pub fn set_gss_context(&mut self, context: Option<GssContext>) {
+        self.gss_context = context;
     }
 
     /// Handles a SASL response from the server.
@@ -44,8 +44,8 @@ impl Core {
 
     /// Returns the response to the server's first token, and the final token that a genuine server will send.
     fn answer_challenge(&self, token: &[u8]) -> Option<(Vec<u8>, String)> {
-        if let Some(introduction) = &self.gss_context {
-            return Some((introduction.accept_offer(token).ok()?, String::new()));
+        if let Some(context) = &self.gss_context {
+            return Some((context.accept_offer(token).ok()?, String::new()));
         }
         let (_, proof) = self.config.identities.iter().find(|(scheme, _)| &**scheme == SASL)?;
         let (user, password) = str::from_utf8(proof).ok()?.split_once(':').unwrap_or_default();

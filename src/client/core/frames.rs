@@ -42,8 +42,8 @@ pub fn set_xid(frame: &mut [u8], xid: i32) {
 }
 
 /// Encodes an auth packet with the client's credentials.
-pub fn auth_frame(scheme: &str, proof: &[u8]) -> Vec<u8> {
-    framed(xid::AUTH, &Request::Auth(AuthPacket { auth_type: 0, scheme: Some(scheme.into()), auth: Some(proof) }))
+pub fn auth_frame(scheme: &str, secret: &[u8]) -> Vec<u8> {
+    framed(xid::AUTH, &Request::Auth(AuthPacket { auth_type: 0, scheme: Some(scheme.into()), auth: Some(secret) }))
 }
 
 /// Encodes one step of a SASL exchange.

@@ -81,7 +81,7 @@ impl Core {
         self.servers.on_connected();
         let is_read_only = response.read_only == Some(true);
         let has_password = self.config.identities.iter().any(|(scheme, _)| &**scheme == SASL);
-        let first = self.gss_context.as_ref().map(|introduction| &*introduction.ticket);
+        let first = self.gss_context.as_ref().map(|context| &*context.ticket);
         if let Some(first) = first.or_else(|| has_password.then_some(b"")) {
             self.phase = Phase::Authenticating(server, now.plus(timeout_ms / 3), None, is_read_only);
             out.push(Action::Send(sasl_frame(first)));
@@ -95,7 +95,7 @@ impl Core {
     pub(super) fn serve(&mut self, server: Address, is_read_only: bool, now: Millis, out: &mut Vec<Action>) {
         self.phase = Phase::Serving(server);
         let identities = self.config.identities.iter().filter(|(scheme, _)| &**scheme != SASL);
-        out.extend(identities.map(|(scheme, proof)| Action::Send(auth_frame(scheme, proof))));
+        out.extend(identities.map(|(scheme, secret)| Action::Send(auth_frame(scheme, secret))));
         let again = self.watches.requests(self.last_zxid_seen);
         out.extend(again.iter().map(|request| Action::Send(framed(xid::SET_WATCHES, request))));
         self.writable_probe = is_read_only.then_some((now.plus(PROBE_INTERVAL_MS.0), PROBE_INTERVAL_MS.0));

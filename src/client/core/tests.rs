@@ -23,9 +23,9 @@ impl Fixture {
         let addresses = (1..=servers).map(|port| Address { host: "a".into(), port }).collect();
         let servers = Servers::new(addresses, Policy::Random, 1);
         let identities = vec![("digest".into(), b"me:secret".as_slice().into())];
-        let wishes = SessionConfig { identities, ..SessionConfig::with_timeout(TIMEOUT_MS as i32) };
+        let config = SessionConfig { identities, ..SessionConfig::with_timeout(TIMEOUT_MS as i32) };
         let now = Millis::new(1_000_000);
-        Fixture { core: Core::new(servers, wishes, now), now, out: Vec::new() }
+        Fixture { core: Core::new(servers, config, now), now, out: Vec::new() }
     }
 
     fn connected(servers: u16) -> Fixture {
