@@ -33,6 +33,9 @@ use crate::terminal::escape_if;
 use lines::LineQueue;
 use recent::RecentLayer;
 
+/// Commands report connection problems in their own words, so the client libraries log only if the filter names them.
+const QUIET_LIBRARIES: &str = "ringkeeper_client=off,ringkeeper_recipe=off";
+
 /// The target of audit lines. It is the name of ZooKeeper's audit logger, which existing log filters look for.
 pub const AUDIT_TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
@@ -188,7 +191,7 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
     let mut parts: Vec<&str> = level.split(',').collect();
     parts.sort_by_key(|part| part.rfind('='));
     let directives: Vec<String> = parts.into_iter().flat_map(targets::expand).collect();
-    EnvFilter::builder().parse(directives.join(",")).map_err(|_| refused())
+    EnvFilter::builder().parse(format!("{QUIET_LIBRARIES},{}", directives.join(","))).map_err(|_| refused())
 }
 
 #[cfg(test)]
