@@ -105,8 +105,11 @@ pub(super) async fn list(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
     let node = format!("{ROOT}{}", cli.path(shown)?);
     errln!("absolute path is {node}/{LIMITS}");
     for (name, what) in [(LIMITS, "quota"), (STATS, "stat")] {
-        let Some(found) =
-            cli.client.get(&format!("{node}/{name}"), false).await.map_err(|error| cli.map_error(error))?
+        let Some(found) = cli
+            .client
+            .get(&format!("{}/{name}", node.trim_end_matches('/')), false)
+            .await
+            .map_err(|error| cli.map_error(error))?
         else {
             cli.existing(shown).await?;
             errln!("quota for {shown} does not exist.");
@@ -125,7 +128,7 @@ pub(super) async fn list(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
 
 pub(super) async fn delete(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let shown = &given.words[0];
-    let node = format!("{ROOT}{}", cli.path(shown)?);
+    let node = format!("{ROOT}{}", cli.path(shown)?.trim_end_matches('/'));
     let limit_path = format!("{node}/{LIMITS}");
     let Some(found) = cli.client.get(&limit_path, false).await.map_err(|error| cli.map_error(error))? else {
         cli.existing(shown).await?;

@@ -1,14 +1,13 @@
 //! Translates between the paths that a client's user sees and the absolute paths on the wire.
 //!
-//! Invariant: no request reaches a znode outside the chroot. A malformed path stays malformed, so the server rejects it.
+//! Invariant: no request reaches a znode outside the chroot. The handle rejects malformed paths before they get here.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use proto::record::{MultiOp, MultiReadOp, Request};
 
-/// The create flags that append a sequence number: persistent, ephemeral, and with a TTL.
-const SEQUENTIAL_FLAGS: [i32; 3] = [2, 3, 6];
+use crate::path::SEQUENTIAL_FLAGS;
 
 /// The znode that a client treats as its root, without a trailing slash. It is empty for the real root.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

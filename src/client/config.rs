@@ -15,6 +15,7 @@ use crate::connect_string::ConnectString;
 use crate::core::{SessionConfig, State};
 use crate::error::ClientError;
 use crate::handle::{Client, ClientOptions, millis};
+use crate::retry::RetryPolicy;
 use crate::transport::Tls;
 use crate::{members, sockets};
 
@@ -29,6 +30,7 @@ pub struct Config {
     target: ConnectString,
     session: SessionConfig,
     connect_timeout: Option<Duration>,
+    retry_policy: RetryPolicy,
     tls: Option<Tls>,
     default_acl: Vec<Acl<'static>>,
     follows_members: bool,
@@ -53,11 +55,18 @@ impl Config {
 
     /// Sets how long the client may be without a connection before [`Client::connect`] and operations fail. The client
     /// still keeps trying to reconnect. With `None`, operations wait indefinitely. The default is 15 s.
+    /// Long-running tasks follow the [retry policy](Config::retry_policy) instead.
     pub fn connect_timeout(self, timeout: impl Into<Option<Duration>>) -> Config {
         Config { connect_timeout: timeout.into(), ..self }
     }
 
-    /// Connects with TLS.
+    /// Sets how long-running tasks handle an outage. By default they wait until it ends, and then recover.
+    pub fn retry_policy(self, policy: RetryPolicy) -> Config {
+        Config { retry_policy: policy, ..self }
+    }
+
+    /// Connects with TLS. This needs the crate's `tls` feature.
+    #[cfg(feature = "tls")]
     pub fn tls(self, tls: impl Into<Tls>) -> Config {
         Config { tls: Some(tls.into()), ..self }
     }
@@ -109,7 +118,7 @@ impl Config {
         };
         let client = sockets::client_with(self.target.servers, self.session, options);
         client.set_default_acl(self.default_acl);
-        client
+        client.with_retry_policy(self.retry_policy)
     }
 }
 
@@ -119,6 +128,7 @@ impl From<ConnectString> for Config {
             target,
             session: SessionConfig::with_timeout(SESSION_TIMEOUT_MS),
             connect_timeout: Some(CONNECT_TIMEOUT),
+            retry_policy: RetryPolicy::default(),
             tls: None,
             default_acl: vec![Acl::open()],
             follows_members: false,

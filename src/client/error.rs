@@ -13,12 +13,14 @@ pub const REQUEST_TOO_LARGE: i32 = -1000;
 const DATA_INCONSISTENCY: i32 = -3;
 const CONNECTION_LOSS: i32 = -4;
 const OPERATION_TIMEOUT: i32 = -7;
+/// Marks the cause of an outage as the response of a running server. A field for that would break users' patterns.
+pub(crate) const REFUSES_CLIENTS: &str = " refuses clients because ";
 
 /// Why an operation or a recipe failed. [`is`](ClientError::is) and [`code`](ClientError::code) give ZooKeeper's code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The server rejected the operation.
+    /// The server rejected the operation, or the client found its arguments invalid.
     Refused {
         /// The ZooKeeper error code.
         code: i32,
@@ -31,14 +33,17 @@ pub enum ClientError {
     ConnectionLoss,
     /// The session is closed, or expired while the operation depended on it.
     SessionExpired,
-    /// A znode's data or a reply is not in the expected format.
+    /// A znode's data or a reply is not in the expected format. [`invalid_data`](ClientError::invalid_data) creates this
+    /// error, and [`as_invalid_data`](ClientError::as_invalid_data) matches it.
+    #[doc(alias = "InvalidData")]
     Nonsense {
         /// The path of the znode.
         path: Box<str>,
         /// A description of the problem.
         problem: Box<str>,
     },
-    /// No server responded within the connect timeout. A write that fails with this error was not sent.
+    /// No server accepted the session within the connect timeout, or the retry policy's limit. A write that fails with
+    /// this error was not sent.
     Unreachable {
         /// Why the last connection attempt failed, if that is known.
         cause: Option<Box<str>>,
@@ -65,7 +70,7 @@ const CODE_DESCRIPTIONS: [(Code, &str); 18] = [
         Code::InvalidAcl,
         "invalid ACL: the server does not know its scheme or identity; the auth scheme requires credentials",
     ),
-    (Code::BadArguments, "the server rejected the arguments as invalid"),
+    (Code::BadArguments, "the arguments are invalid"),
     (Code::MarshallingError, "the reply cannot be decoded"),
     (Code::Unimplemented, "the operation is not supported or not enabled on the server"),
     (Code::NotReadOnly, "the server has lost its quorum and is read-only"),
@@ -88,6 +93,15 @@ pub fn describe_code(code: i32) -> String {
     known.map_or_else(|| format!("the server returned error code {code}"), |(_, meaning)| (*meaning).to_owned())
 }
 
+/// Describes why a client has no connection. `location` follows the summary.
+pub(crate) fn describe_outage(location: &str, cause: Option<&str>) -> String {
+    match cause {
+        Some(cause) if cause.contains(REFUSES_CLIENTS) => format!("no server accepts a session{location} ({cause})"),
+        Some(cause) => format!("no server responds{location} ({cause})"),
+        None => format!("no server responds{location}"),
+    }
+}
+
 impl ClientError {
     /// Creates the error for an operation on `path` that the server rejected.
     pub fn refused(code: i32, path: &str) -> ClientError {
@@ -97,6 +111,12 @@ impl ClientError {
     /// Creates the error for unexpected data in the znode at `path`.
     pub fn invalid_data(path: &str, problem: impl Into<Box<str>>) -> ClientError {
         ClientError::Nonsense { path: path.into(), problem: problem.into() }
+    }
+
+    /// Returns the path and the problem, if this is an error for [unexpected data](ClientError::invalid_data).
+    pub fn as_invalid_data(&self) -> Option<(&str, &str)> {
+        let ClientError::Nonsense { path, problem } = self else { return None };
+        Some((path, problem))
     }
 
     /// Returns ZooKeeper's number for this error, as in `KeeperException.Code`, or [`REQUEST_TOO_LARGE`].
@@ -127,6 +147,16 @@ impl From<ConnectStringError> for ClientError {
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            ClientError::Refused { path, .. } if self.is(Code::BadArguments) && path.is_empty() => {
+                f.write_str("the arguments are invalid, or the path is empty")
+            }
+            ClientError::Refused { path, .. } if self.is(Code::BadArguments) && tree::path::validate(path).is_err() => {
+                write!(
+                    f,
+                    "{path:?}: invalid path or arguments; a path must start with a slash, and have no empty, . or .. \
+                     components and no control characters or emoji"
+                )
+            }
             ClientError::Refused { code, path } if path.is_empty() => f.write_str(&describe_code(*code)),
             ClientError::Refused { code, path } => write!(f, "{path}: {}", describe_code(*code)),
             ClientError::AuthFailed => f.write_str("authentication failed: the server rejected the credentials"),
@@ -136,8 +166,7 @@ impl fmt::Display for ClientError {
             ),
             ClientError::SessionExpired => f.write_str("the session has expired or was closed"),
             ClientError::Nonsense { path, problem } => write!(f, "{path}: {problem}"),
-            ClientError::Unreachable { cause: None } => f.write_str("no server responds"),
-            ClientError::Unreachable { cause: Some(cause) } => write!(f, "no server responds ({cause})"),
+            ClientError::Unreachable { cause } => f.write_str(&describe_outage("", cause.as_deref())),
             ClientError::InvalidConnectString(error) => write!(f, "invalid connect string: {error}"),
             ClientError::LockLost { path } => {
                 write!(f, "{path}: the lock was lost before it was released; check the work that was done under it")

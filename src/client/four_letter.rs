@@ -39,7 +39,9 @@ pub fn send_command(server: &Address, command: &str) -> io::Result<Option<String
     if is_odd && let Some(problem) = diagnosis.unwrap_or_else(|| diagnose(server, Port::Client, tls)) {
         return Err(io::Error::new(ended.err().map_or(ErrorKind::Other, |error| error.kind()), problem));
     }
-    ended.map(|()| unless_denied(&answer)).map_err(|error| transport::explain(&error).map_or(error, io::Error::other))
+    ended
+        .map(|()| unless_denied(&answer))
+        .map_err(|error| tls.and_then(|tls| tls.explain(&error)).map_or(error, io::Error::other))
 }
 
 /// Like [`send_command`], with the given TLS settings and without a diagnosis of the port.

@@ -7,9 +7,12 @@
 //!
 //! All randomness comes from the seed, so that the simulator can replay a run.
 
+mod backoff;
 mod driver;
 mod events;
 mod session;
+mod state_log;
+mod states;
 mod waits;
 
 use std::fmt;
@@ -26,12 +29,16 @@ use tree::code::Code;
 use crate::chroot::Chroot;
 use crate::connect_string::Address;
 use crate::core::{Core, Failure, Reply, RequestId, SessionConfig, State};
-use crate::error::ClientError;
+use crate::error::{ClientError, describe_outage};
+use crate::path;
+use crate::retry::RetryPolicy;
 use crate::servers::Servers;
 use crate::transport::Tls;
+pub use backoff::Backoff;
 pub(crate) use driver::Tasks;
 pub use events::Events;
-use session::Shared;
+use session::{Answer, Shared};
+pub use states::States;
 
 /// How long `close` waits for the server's reply.
 const CLOSE_TIMEOUT_MS: i64 = 1_000;
@@ -45,6 +52,8 @@ const PIPELINE_MAX: usize = 200;
 /// and one-time watches. Dropping the last handle closes the session in the background. Call [`close`](Client::close)
 /// before the process exits, so that its locks are released at once.
 ///
+/// An operation on an [invalid path](path::validate) fails with [`Code::BadArguments`], and is not sent.
+///
 /// # Cancel safety
 /// Any operation can be cancelled by dropping its future. A write that was already sent may still be applied.
 #[derive(Clone)]
@@ -52,6 +61,10 @@ pub struct Client {
     shared: Arc<Shared>,
     chroot: Chroot,
     connect_timeout_ms: Option<i64>,
+    /// The connect timeout starts no earlier than this.
+    waits_since: Millis,
+    /// Shared, because futures hold many handles.
+    retry_policy: Arc<RetryPolicy>,
     /// The only session in which this handle sends requests, if it is bound to one.
     bound_session: Option<i64>,
     /// Dropped with the last handle that keeps the session open.
@@ -74,7 +87,7 @@ impl Client {
     /// # Errors
     /// If `path` is not a valid path.
     pub fn chroot(&self, path: &str) -> Result<Client, ClientError> {
-        tree::path::validate(path).map_err(|_| ClientError::refused(Code::BadArguments.to_i32(), path))?;
+        path::validate(path)?;
         let root: Box<str> = self.chroot.absolute(path).trim_end_matches('/').into();
         Ok(Client { chroot: root.into(), ..self.clone() })
     }
@@ -105,7 +118,8 @@ impl Client {
     /// Returns why the last connection attempt failed.
     pub fn connect_error(&self) -> Option<Box<str>> {
         let session = self.shared.lock();
-        session.wrong_port.clone().or_else(|| session.connect_error.clone())
+        let refusal = session.refusal.as_ref().filter(|(_, until)| session.now < *until).map(|(cause, _)| cause);
+        refusal.or(session.wrong_port.as_ref()).or(session.connect_error.as_ref()).cloned()
     }
 
     /// Adds credentials that apply to all later requests. If the server rejects them, the session ends.
@@ -151,6 +165,8 @@ impl Client {
             shared: Arc::new(Shared::new(core, now, seed, tls, clock)),
             chroot,
             connect_timeout_ms,
+            waits_since: now,
+            retry_policy: Arc::default(),
             bound_session: None,
             _in_use: None,
         }
@@ -172,6 +188,11 @@ impl Client {
     /// the session before a request is not enough, because the driver may replace it in between.
     pub fn bound_to(&self, session: i64) -> Client {
         Client { bound_session: Some(session), ..self.clone() }
+    }
+
+    /// Returns the message for a command that gets no connection to `servers`.
+    pub fn describe_outage(&self, servers: impl fmt::Display) -> String {
+        describe_outage(&format!(" at {servers}"), self.connect_error().as_deref())
     }
 
     /// Returns a handle whose paths are absolute.
@@ -206,7 +227,7 @@ impl Client {
     /// `NoAuth` without the permission, and `Unimplemented` from a server without the extension, which then closes the
     /// connection.
     pub async fn control(&self, request: &ControlRequest) -> Result<ControlReply, ClientError> {
-        let submitted = Some(self.shared.when_there_is_room(|session| session.try_submit_control(request)).await);
+        let submitted = Ok(self.shared.when_there_is_room(|session| session.try_submit_control(request)).await);
         let reply = PendingReply { client: self, submitted }.wait().await.map_err(|failure| self.error(failure, ""))?;
         proto::jute::decode(&reply.record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), ""))
     }
@@ -232,12 +253,20 @@ impl Client {
     }
 
     async fn submit(&self, request: &Request<'_>) -> PendingReply<'_> {
+        if path::is_invalid_in(request) {
+            return PendingReply { client: self, submitted: Err(Failure::Code(Code::BadArguments.to_i32())) };
+        }
         let request = self.chroot.apply(request);
         let submitted = self.shared.when_there_is_room(|session| match self.bound_session {
-            Some(bound) if session.core.session() != Some(bound) => Some(None),
-            _ => session.try_submit(&request).map(Some),
+            Some(bound) if session.core.session() != Some(bound) => Some(Err(Failure::SessionLost)),
+            _ => session.try_submit(&request).map(Ok),
         });
-        PendingReply { client: self, submitted: submitted.await }
+        // Handles without a timeout can fill the queue for a whole outage.
+        let unreachable = async {
+            self.until_unreachable().await;
+            Err(Failure::ConnectionLoss)
+        };
+        PendingReply { client: self, submitted: future::or(submitted, unreachable).await }
     }
 
     /// Sends a request that extends the lease, and drops its reply. See [`Core::probe`].
@@ -282,13 +311,13 @@ pub(crate) fn millis(duration: Duration) -> i64 {
 /// A submitted request whose caller waits for the reply. Dropping it cancels the request.
 struct PendingReply<'c> {
     client: &'c Client,
-    /// `None` if the request was not submitted, or has completed.
-    submitted: Option<(RequestId, oneshot::Receiver<Result<Reply, Failure>>)>,
+    /// An error if the request was not submitted, or has completed.
+    submitted: Result<(RequestId, oneshot::Receiver<Answer>), Failure>,
 }
 
 impl PendingReply<'_> {
     async fn wait(&mut self) -> Result<Reply, Failure> {
-        let Some((_, reply)) = &mut self.submitted else { return Err(Failure::SessionLost) };
+        let (_, reply) = self.submitted.as_mut().map_err(|failure| *failure)?;
         let unreachable = async {
             self.client.until_unreachable().await;
             None
@@ -297,12 +326,12 @@ impl PendingReply<'_> {
             self.cancel();
             return Err(Failure::ConnectionLoss);
         };
-        self.submitted = None;
+        self.submitted = Err(Failure::SessionLost);
         reply
     }
 
     fn cancel(&mut self) {
-        if let Some((id, _)) = self.submitted.take() {
+        if let Ok((id, _)) = std::mem::replace(&mut self.submitted, Err(Failure::SessionLost)) {
             self.client.shared.update(|session| session.forget(id));
         }
     }
@@ -313,3 +342,6 @@ impl Drop for PendingReply<'_> {
         self.cancel();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,6 +3,8 @@
 //! Build a [`Config`], pass it to [`Client::connect`], and clone the [`Client`] into as many tasks and threads as you
 //! like. Operations fail with a [`ClientError`]. The crate `ringkeeper-recipe` builds locks, queues and more on it.
 //!
+//! The features `tls` and `kerberos` are on by default. Changes of the session's state and retries are `tracing` events.
+//!
 //! ```no_run
 #![doc = include_str!("../../docs/examples/znodes.rs")]
 //! ```
@@ -25,7 +27,9 @@ pub mod handle;
 #[doc(hidden)]
 pub mod injected_bug;
 pub mod members;
-mod path;
+pub mod path;
+mod recursive_delete;
+mod retry;
 #[doc(hidden)]
 pub mod roster;
 #[doc(hidden)]
@@ -45,7 +49,11 @@ pub mod wrong_port;
 pub mod znodes;
 
 #[doc(inline)]
-pub use proto::record::{Acl, Stat};
+pub use ids::{Millis, Sid};
+#[doc(inline)]
+pub use proto::record::{Acl, Id, Stat};
+pub use rand;
+#[cfg(feature = "tls")]
 pub use rustls;
 #[doc(inline)]
 pub use tree::{acl::perms, code::Code};
@@ -53,9 +61,11 @@ pub use tree::{acl::perms, code::Code};
 #[doc(inline)]
 pub use crate::{
     config::Config,
+    connect_string::{Address, ConnectString, ConnectStringError},
     core::{Event, State},
     error::{ClientError, REQUEST_TOO_LARGE},
-    handle::{Client, Events},
+    handle::{Client, Events, States},
+    retry::RetryPolicy,
     transport::Tls,
     watcher::{WatchEvent, WatchScope, Watcher},
     watches::Change,

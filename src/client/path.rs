@@ -1,6 +1,88 @@
-//! Operations on znode paths.
+//! Validates and joins znode paths.
+//!
+//! Servers answer a read of an invalid path as if the znode were missing, so the client has to check paths itself.
+
+use std::borrow::Cow;
+
+use proto::record::{MultiOp, Request};
+use tree::code::Code;
+
+use crate::error::ClientError;
+
+/// The create flags that append a sequence number: persistent, ephemeral, and with a TTL.
+pub(crate) const SEQUENTIAL_FLAGS: [i32; 3] = [2, 3, 6];
+
+/// Checks that `path` starts with a slash, and has no empty, `.` or `..` component and no character that ZooKeeper
+/// forbids.
+///
+/// # Errors
+/// [`Code::BadArguments`] if the path is invalid.
+pub fn validate(path: &str) -> Result<(), ClientError> {
+    tree::path::validate(path).map_err(|_| ClientError::refused(Code::BadArguments.to_i32(), path))
+}
+
+/// Returns the path of the child `name` of `parent`, which may be the root.
+pub fn join(parent: &str, name: &str) -> String {
+    format!("{}/{name}", if parent == "/" { "" } else { parent })
+}
 
 /// Returns the parent of `path`. For a child of the root, this is the empty string.
+#[doc(hidden)]
 pub fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+/// Returns whether servers refuse to delete the znode at this absolute path.
+#[doc(hidden)]
+pub fn is_reserved(absolute: &str) -> bool {
+    ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"].contains(&absolute)
+}
+
+/// Returns a path like the one that a create with `flags` produces. A sequence number may complete an invalid path.
+pub(crate) fn as_created(path: &str, flags: i32) -> Cow<'_, str> {
+    if SEQUENTIAL_FLAGS.contains(&flags) { format!("{path}0").into() } else { path.into() }
+}
+
+/// Returns whether a request for a single znode has an invalid path.
+pub(crate) fn is_invalid_in(request: &Request<'_>) -> bool {
+    match request {
+        Request::Create(r) | Request::Create2(r) | Request::CreateContainer(r) => {
+            is_invalid_new(r.path.as_deref(), r.flags)
+        }
+        Request::CreateTtl(r) => is_invalid_new(r.path.as_deref(), r.flags),
+        Request::Exists(r) => is_invalid(Some(&r.path)),
+        Request::GetData(r) => is_invalid(Some(&r.path)),
+        Request::GetAcl(r) => is_invalid(Some(&r.path)),
+        Request::GetChildren(r) | Request::GetChildren2(r) => is_invalid(Some(&r.path)),
+        Request::GetAllChildrenNumber(r) => is_invalid(Some(&r.path)),
+        Request::Delete(r) => is_invalid(r.path.as_deref()),
+        Request::SetData(r) => is_invalid(r.path.as_deref()),
+        Request::SetAcl(r) => is_invalid(r.path.as_deref()),
+        Request::Sync(r) => is_invalid(r.path.as_deref()),
+        Request::CheckWatches(r) => is_invalid(r.path.as_deref()),
+        Request::RemoveWatches(r) => is_invalid(r.path.as_deref()),
+        Request::AddWatch(r) => is_invalid(r.path.as_deref()),
+        _ => false,
+    }
+}
+
+/// Returns whether an operation of a multi has an invalid path.
+pub(crate) fn is_invalid_in_op(op: &MultiOp<'_>) -> bool {
+    match op {
+        MultiOp::Create(r) | MultiOp::Create2(r) | MultiOp::CreateContainer(r) => {
+            is_invalid_new(r.path.as_deref(), r.flags)
+        }
+        MultiOp::CreateTtl(r) => is_invalid_new(r.path.as_deref(), r.flags),
+        MultiOp::Delete(r) => is_invalid(r.path.as_deref()),
+        MultiOp::SetData(r) => is_invalid(r.path.as_deref()),
+        MultiOp::Check(r) => is_invalid(r.path.as_deref()),
+    }
+}
+
+fn is_invalid(path: Option<&str>) -> bool {
+    path.is_none_or(|path| tree::path::validate(path).is_err())
+}
+
+fn is_invalid_new(path: Option<&str>, flags: i32) -> bool {
+    is_invalid(path.map(|path| as_created(path, flags)).as_deref())
 }

@@ -10,6 +10,7 @@
 
 mod dial;
 mod port_check;
+mod refusal_check;
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -34,6 +35,7 @@ use crate::servers::Servers;
 use crate::transport::{self, Stream};
 use dial::{Dial, Link, explain, is_retryable, spawn_blocking};
 use port_check::PortCheck;
+use refusal_check::RefusalCheck;
 
 /// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
@@ -59,13 +61,14 @@ struct DrivenSession {
     /// The result of the running probe for a writable server.
     writable_probe: Option<Receiver<Address>>,
     port_check: PortCheck,
+    refusal_check: RefusalCheck,
 }
 
 /// The state of the connection to a server.
 enum ConnectionState {
     None,
     Connecting(Dial),
-    Open { stream: Stream, unsent: Vec<u8> },
+    Open { server: Address, stream: Stream, unsent: Vec<u8> },
 }
 
 /// Returns the current time on a monotonic clock that includes suspend.
@@ -89,12 +92,12 @@ pub(crate) fn client_with(servers: Vec<Address>, config: SessionConfig, options:
 
 /// Sessions that are driven together.
 #[derive(Clone, Default)]
-pub struct Sessions(Rc<RefCell<Vec<Client>>>);
+pub struct Sessions(Rc<RefCell<Vec<DrivenSession>>>);
 
 impl Sessions {
-    /// Adds a session, which is driven until it is closed.
+    /// Adds a session, which is driven until it is closed. It accepts background tasks from now on.
     pub fn add(&self, client: &Client) {
-        self.0.borrow_mut().push(client.clone());
+        self.0.borrow_mut().push(DrivenSession::new(client.clone()));
     }
 
     /// Runs a future to completion, and drives the sessions meanwhile.
@@ -110,7 +113,7 @@ impl Sessions {
             let mut context = Context::from_waker(&waker);
             driven.iter().for_each(|driven| driven.client.on_time(now()));
             let polled = future.as_mut().poll(&mut context);
-            driven.extend(self.0.take().into_iter().map(DrivenSession::new));
+            driven.extend(self.0.take());
             for driven in &mut driven {
                 driven.tasks.poll(&mut context);
                 driven.client.on_time(now());
@@ -148,7 +151,7 @@ fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Res
                 times.extend(dial.next_time());
                 descriptors.extend(dial.sockets().map(|socket| PollFd::new(socket, PollFlags::IN)));
             }
-            ConnectionState::Open { stream, unsent } => {
+            ConnectionState::Open { stream, unsent, .. } => {
                 let is_sent = unsent.is_empty() && !stream.has_unsent();
                 let writes = if is_sent { PollFlags::empty() } else { PollFlags::OUT };
                 descriptors.push(PollFd::new(stream.socket(), PollFlags::IN | writes));
@@ -175,6 +178,7 @@ impl DrivenSession {
             connection: ConnectionState::None,
             writable_probe: None,
             port_check: PortCheck::Unscheduled,
+            refusal_check: RefusalCheck::default(),
         }
     }
 
@@ -220,18 +224,24 @@ impl DrivenSession {
         }
         match &mut self.connection {
             ConnectionState::None => {}
-            ConnectionState::Connecting(dial) => match dial.poll(&self.client, waker) {
-                Some(link) => self.on_connected(link),
-                None if dial.has_failed() => self.disconnect(),
-                None => {}
-            },
+            ConnectionState::Connecting(dial) => {
+                let link = dial.poll(&self.client, waker);
+                if let Some(server) = dial.take_closed_by() {
+                    self.refusal_check.on_closed(&self.client, server);
+                }
+                match link {
+                    Some(link) => self.on_connected(link),
+                    None if dial.has_failed() => self.disconnect(),
+                    None => {}
+                }
+            }
             ConnectionState::Open { .. } => while self.read() {},
         }
     }
 
     fn on_connected(&mut self, link: Link) {
         let Link { server, stream, gss_context, handshake_sent, received } = link;
-        self.connection = ConnectionState::Open { stream, unsent: Vec::new() };
+        self.connection = ConnectionState::Open { server: server.clone(), stream, unsent: Vec::new() };
         self.client.report(|core, now, out| {
             core.set_gss_context(gss_context);
             core.on_connected_to(server, handshake_sent, now, out);
@@ -258,7 +268,7 @@ impl DrivenSession {
     }
 
     fn flush(&mut self) {
-        let ConnectionState::Open { stream, unsent } = &mut self.connection else { return };
+        let ConnectionState::Open { stream, unsent, .. } = &mut self.connection else { return };
         while !unsent.is_empty() {
             match stream.write(unsent) {
                 Ok(count) => drop(unsent.drain(..count)),
@@ -281,7 +291,30 @@ impl DrivenSession {
     }
 
     fn disconnect(&mut self) {
-        self.connection = ConnectionState::None;
+        if let ConnectionState::Open { server, .. } = std::mem::replace(&mut self.connection, ConnectionState::None) {
+            self.refusal_check.on_closed(&self.client, server);
+        }
         self.client.report(Core::on_closed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_channel::oneshot;
+
+    use super::*;
+
+    /// Regression: the task was dropped, because the driver took over the session only after that poll.
+    #[test]
+    fn a_task_that_is_spawned_in_the_first_poll_runs() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = Address { host: "127.0.0.1".into(), port: listener.local_addr().unwrap().port() };
+        let client = client(vec![server], SessionConfig::with_timeout(10_000));
+        let (sender, receiver) = oneshot::channel();
+        let spawning = async {
+            client.spawn(async { sender.send(()).unwrap() });
+            receiver.await
+        };
+        assert_eq!(run(&client, spawning).unwrap(), Ok(()));
     }
 }

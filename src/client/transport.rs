@@ -6,30 +6,45 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::sync::{Arc, OnceLock};
+#[cfg(feature = "tls")]
+use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+#[cfg(feature = "tls")]
+use rustls::{ClientConfig, ClientConnection, StreamOwned, pki_types::ServerName};
 
 use crate::connect_string::Address;
 
 /// Describes a TLS error to the user.
+#[cfg(feature = "tls")]
 type Describe = fn(&rustls::Error) -> String;
 
 static PROCESS_WIDE: OnceLock<Tls> = OnceLock::new();
 
 /// The TLS settings of a client. A [`rustls::ClientConfig`] converts into them.
+#[cfg(feature = "tls")]
 #[derive(Clone)]
 pub struct Tls {
     settings: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
     describe: Describe,
 }
 
+#[cfg(feature = "tls")]
 impl Tls {
     /// Calls `settings` for each connection, so that it can return renewed certificates.
     pub fn from_fn(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) -> Tls {
         Tls { settings: Arc::new(settings), describe: rustls::Error::to_string }
+    }
+
+    fn handshake(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
+        let session = ClientConnection::new((self.settings)(), server_name(host)?).map_err(io::Error::other)?;
+        let mut stream = StreamOwned::new(session, socket);
+        while stream.conn.is_handshaking() {
+            let done = stream.conn.complete_io(&mut stream.sock);
+            done.map_err(|error| self.explain(&error).map_or(error, io::Error::other))?;
+        }
+        Ok(Stream::Sealed(Box::new(stream)))
     }
 
     /// Returns a description if `error` is a TLS error. With TLS 1.3, a server's rejection arrives after the handshake.
@@ -38,15 +53,33 @@ impl Tls {
     }
 }
 
+#[cfg(feature = "tls")]
 impl From<Arc<ClientConfig>> for Tls {
     fn from(settings: Arc<ClientConfig>) -> Tls {
         Tls::from_fn(move || Arc::clone(&settings))
     }
 }
 
+#[cfg(feature = "tls")]
 impl From<ClientConfig> for Tls {
     fn from(settings: ClientConfig) -> Tls {
         Arc::new(settings).into()
+    }
+}
+
+/// Without the `tls` feature, no TLS settings can exist.
+#[cfg(not(feature = "tls"))]
+#[derive(Clone)]
+pub struct Tls(std::convert::Infallible);
+
+#[cfg(not(feature = "tls"))]
+impl Tls {
+    fn handshake(&self, _: TcpStream, _: &str) -> io::Result<Stream> {
+        match self.0 {}
+    }
+
+    pub(crate) fn explain(&self, _: &io::Error) -> Option<String> {
+        match self.0 {}
     }
 }
 
@@ -60,6 +93,7 @@ impl fmt::Debug for Tls {
 ///
 /// `settings` is called for each connection, so it can return renewed certificates. `describe` turns a TLS error into the
 /// message for the user, since only the caller knows which options the user can change.
+#[cfg(feature = "tls")]
 pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, describe: Describe) {
     let _ = PROCESS_WIDE.set(Tls { settings: Arc::new(settings), describe });
 }
@@ -70,6 +104,7 @@ pub fn process_wide() -> Option<&'static Tls> {
 }
 
 /// Returns the current configuration of the process-wide TLS settings, or `None` if TLS is not enabled.
+#[cfg(feature = "tls")]
 pub fn settings() -> Option<Arc<ClientConfig>> {
     process_wide().map(|tls| (tls.settings)())
 }
@@ -78,11 +113,13 @@ pub fn settings() -> Option<Arc<ClientConfig>> {
 ///
 /// # Errors
 /// If `host` is not a valid host name or IP address.
+#[cfg(feature = "tls")]
 pub fn server_name(host: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.to_owned()).map_err(|_| io::Error::other(format!("{host:?} is not a valid host name")))
 }
 
 /// Returns a description if `error` is a TLS error, in the words of the process-wide settings.
+#[cfg(feature = "tls")]
 pub fn explain(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
     Some(format!("TLS: {}", process_wide().map_or_else(|| error.to_string(), |tls| (tls.describe)(error))))
@@ -110,6 +147,7 @@ pub enum Stream {
     /// A plain TCP connection.
     Plain(TcpStream),
     /// A TLS connection.
+    #[cfg(feature = "tls")]
     Sealed(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
@@ -125,31 +163,30 @@ impl Stream {
     /// Like [`open`](Stream::open), with the given TLS settings.
     pub(crate) fn open_with(socket: TcpStream, host: &str, tls: Option<&Tls>) -> io::Result<Stream> {
         let Some(tls) = tls else { return Ok(Stream::Plain(socket)) };
-        let session = ClientConnection::new((tls.settings)(), server_name(host)?).map_err(io::Error::other)?;
-        let mut stream = StreamOwned::new(session, socket);
-        while stream.conn.is_handshaking() {
-            let done = stream.conn.complete_io(&mut stream.sock);
-            done.map_err(|error| tls.explain(&error).map_or(error, io::Error::other))?;
-        }
-        Ok(Stream::Sealed(Box::new(stream)))
+        tls.handshake(socket, host)
     }
 
     /// Returns the underlying socket.
     pub fn socket(&self) -> &TcpStream {
         match self {
             Stream::Plain(socket) => socket,
+            #[cfg(feature = "tls")]
             Stream::Sealed(stream) => &stream.sock,
         }
     }
 
     /// Returns whether written data is still buffered in the TLS layer.
     pub fn has_unsent(&self) -> bool {
-        matches!(self, Stream::Sealed(stream) if stream.conn.wants_write())
+        match self {
+            Stream::Plain(_) => false,
+            #[cfg(feature = "tls")]
+            Stream::Sealed(stream) => stream.conn.wants_write(),
+        }
     }
 
     /// Returns whether the stream uses TLS. If so, data may be buffered even when the socket is not readable.
     pub fn is_tls(&self) -> bool {
-        matches!(self, Stream::Sealed(_))
+        !matches!(self, Stream::Plain(_))
     }
 }
 
@@ -158,6 +195,7 @@ impl Read for Stream {
         match self {
             Stream::Plain(socket) => socket.read(into),
             // Many servers close without close_notify. That is harmless, because every message here is self-delimiting.
+            #[cfg(feature = "tls")]
             Stream::Sealed(stream) => match stream.read(into) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
                 read => read,
@@ -170,6 +208,7 @@ impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.write(bytes),
+            #[cfg(feature = "tls")]
             Stream::Sealed(stream) => stream.write(bytes),
         }
     }
@@ -177,6 +216,7 @@ impl Write for Stream {
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Stream::Plain(socket) => socket.flush(),
+            #[cfg(feature = "tls")]
             Stream::Sealed(stream) => stream.flush(),
         }
     }

@@ -49,29 +49,30 @@ impl Client {
     pub async fn watch(&self, path: &str, scope: WatchScope) -> Result<Watcher, ClientError> {
         let events = self.listen(&self.chroot(path)?, Some(scope as i32));
         let mut watcher = Watcher { client: self.clone(), path: path.to_owned(), scope, events, connection: 0 };
-        watcher.register().await?;
+        watcher.register(self).await?;
         Ok(watcher)
     }
 }
 
 impl Watcher {
-    /// Waits for the next event.
+    /// Waits for the next event. After an outage or a session expiry, that is [`WatchEvent::Resync`].
     ///
     /// # Errors
-    /// If the client is closed, or no server responds within the connect timeout. After a timeout, the watcher can still
-    /// be used.
+    /// If the client is closed, the server rejects the watch, or the [retry policy](crate::RetryPolicy) gives up. In the
+    /// last case the watcher can still be used, and the next call waits for the policy's limit again.
     ///
     /// # Cancel safety
     /// No event is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<WatchEvent, ClientError> {
+        let client = self.client.retrying();
+        let mut backoff = client.backoff();
         loop {
-            let changes = self.client.change_count();
-            if let Some(event) = self.try_next().await? {
-                return Ok(event);
-            }
-            match self.client.state() {
-                State::Connected { .. } => self.client.wait_for_change(changes).await,
-                _ => drop(self.client.connected().await?),
+            let changes = client.change_count();
+            match self.take_event(&client).await {
+                Ok(Some(event)) => return Ok(event),
+                Ok(None) if matches!(client.state(), State::Connected { .. }) => client.wait_for_change(changes).await,
+                Ok(None) => drop(client.connected().await?),
+                Err(error) => backoff.wait(error).await?,
             }
         }
     }
@@ -80,10 +81,15 @@ impl Watcher {
     /// after a reconnect.
     ///
     /// # Errors
-    /// The same as [`next`](Watcher::next).
+    /// If the watch cannot be restored within the connect timeout. The watcher can still be used.
     pub async fn try_next(&mut self) -> Result<Option<WatchEvent>, ClientError> {
-        if self.client.connection_count() != self.connection {
-            self.register().await?;
+        self.take_event(&self.client.clone()).await
+    }
+
+    /// Returns a waiting event. The timeout of `client` applies.
+    async fn take_event(&mut self, client: &Client) -> Result<Option<WatchEvent>, ClientError> {
+        if client.connection_count() != self.connection {
+            self.register(client).await?;
         } else if !self.events.take_overflow() {
             let mut events = std::iter::from_fn(|| self.events.take());
             return Ok(events.find(|event| self.is_in_scope(event)).map(WatchEvent::Changed));
@@ -94,11 +100,11 @@ impl Watcher {
     }
 
     /// Sets the watch. That is needed in a new session, and harmless in the same one.
-    async fn register(&mut self) -> Result<(), ClientError> {
-        self.client.connected().await?;
-        let connection = self.client.connection_count();
+    async fn register(&mut self, client: &Client) -> Result<(), ClientError> {
+        client.connected().await?;
+        let connection = client.connection_count();
         let request = AddWatchRequest { path: Some(self.path.as_str().into()), mode: self.scope as i32 };
-        self.client.read(&Request::AddWatch(request), &self.path).await?;
+        client.read(&Request::AddWatch(request), &self.path).await?;
         self.connection = connection;
         Ok(())
     }

@@ -1,7 +1,9 @@
 //! Writes and transactions.
 //!
-//! Invariant: a write is sent at most once, because only the caller knows what to do if its outcome is unknown.
+//! Invariant: a write whose outcome is unknown is never sent again, because only the caller knows whether that is safe.
 
+use std::collections::BTreeMap;
+use std::mem::take;
 use std::time::Duration;
 
 use proto::record::{
@@ -12,7 +14,8 @@ use tree::code::Code;
 
 use crate::error::ClientError;
 use crate::handle::{Client, millis};
-use crate::znodes::{CreateMode, MultiError, OpOutcome, decoded};
+use crate::path::{as_created, is_invalid_in_op, parent, validate};
+use crate::znodes::{CreateMode, MultiError, OpOutcome, PARENT_RETRIES_MAX, decoded};
 
 /// The version that matches any other, on the wire.
 const ANY_VERSION: i32 = -1;
@@ -20,18 +23,19 @@ const ANY_VERSION: i32 = -1;
 const TTL_FLAGS: i32 = 5;
 const SEQUENTIAL_TTL_FLAGS: i32 = 6;
 
-/// The mode, ACL and TTL of a new znode. A [`CreateMode`] converts into it.
+/// The mode, ACL, TTL and parents of a new znode. A [`CreateMode`] converts into it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct CreateOptions {
     mode: CreateMode,
     acl: Option<Vec<Acl<'static>>>,
     ttl: Option<Duration>,
+    parents: Option<CreateMode>,
 }
 
 impl From<CreateMode> for CreateOptions {
     fn from(mode: CreateMode) -> CreateOptions {
-        CreateOptions { mode, acl: None, ttl: None }
+        CreateOptions { mode, acl: None, ttl: None, parents: None }
     }
 }
 
@@ -46,6 +50,15 @@ impl CreateOptions {
     pub fn ttl(self, ttl: Duration) -> CreateOptions {
         CreateOptions { ttl: Some(ttl), ..self }
     }
+
+    /// Creates missing ancestors, including the chroot. They are empty, and have the client's default ACL. `mode` must be
+    /// [`CreateMode::Persistent`] or [`CreateMode::Container`].
+    ///
+    /// The ancestors are separate writes, which remain if the create or its transaction fails. That transaction must not
+    /// create any of them itself.
+    pub fn parents(self, mode: CreateMode) -> CreateOptions {
+        CreateOptions { parents: Some(mode), ..self }
+    }
 }
 
 /// Writes that are applied together or not at all. A `version` of `None` matches any version.
@@ -55,6 +68,8 @@ pub struct Transaction<'a> {
     client: &'a Client,
     ops: Vec<MultiOp<'a>>,
     paths: Vec<String>,
+    /// The absolute path and the mode of each parent that is created if it is missing, by the index of its operation.
+    parents: BTreeMap<usize, (String, CreateMode)>,
     /// The index of the first operation that cannot be sent.
     invalid: Option<usize>,
 }
@@ -82,6 +97,7 @@ impl Client {
     /// # Errors
     /// Like [`create_znode`](Client::create_znode), for example [`Code::BadVersion`].
     pub async fn set_data(&self, path: &str, data: &[u8], version: Option<i32>) -> Result<Stat, ClientError> {
+        validate(path)?;
         self.connected().await?;
         self.set(path, data, version.unwrap_or(ANY_VERSION)).await.map_err(|failure| self.error(failure, path))
     }
@@ -107,11 +123,12 @@ impl Client {
 
     /// Starts a transaction.
     pub fn transaction(&self) -> Transaction<'_> {
-        Transaction { client: self, ops: Vec::new(), paths: Vec::new(), invalid: None }
+        Transaction { client: self, ops: Vec::new(), paths: Vec::new(), parents: BTreeMap::new(), invalid: None }
     }
 
     /// Sends a write, and returns the body of its reply.
     async fn write(&self, request: &Request<'_>, path: &str) -> Result<Vec<u8>, ClientError> {
+        validate(path)?;
         // Waiting first separates an unreachable ensemble from a write whose outcome is unknown.
         self.connected().await?;
         self.request(request).await.map(|reply| reply.record).map_err(|failure| self.error(failure, path))
@@ -121,7 +138,10 @@ impl Client {
 impl<'a> Transaction<'a> {
     /// Creates a znode.
     pub fn create(mut self, path: &str, data: &'a [u8], options: impl Into<CreateOptions>) -> Transaction<'a> {
-        let CreateOptions { mode, acl, ttl } = options.into();
+        let CreateOptions { mode, acl, ttl, parents } = options.into();
+        if let Some(parent_mode) = parents {
+            self.add_parent(&as_created(path, mode as i32), parent_mode);
+        }
         let acl = Some(acl.unwrap_or_else(|| self.client.default_acl()));
         let request = CreateRequest { path: Some(path.to_owned().into()), data: Some(data), acl, flags: mode as i32 };
         let op = match (mode, ttl) {
@@ -162,22 +182,44 @@ impl<'a> Transaction<'a> {
     /// # Errors
     /// If the server rejects an operation, none is applied, and the error has that operation's path. After
     /// [`ClientError::ConnectionLoss`], all or none were applied.
-    pub async fn commit(self) -> Result<Vec<OpOutcome>, ClientError> {
-        let Transaction { client, ops, paths, invalid } = self;
-        let refused = |op: usize, code| ClientError::refused(code, paths.get(op).map_or("", String::as_str));
-        if let Some(op) = invalid {
-            return Err(refused(op, Code::BadArguments.to_i32()));
+    pub async fn commit(mut self) -> Result<Vec<OpOutcome>, ClientError> {
+        if let Some(op) = self.invalid {
+            return Err(self.refused(op, Code::BadArguments.to_i32()));
         }
-        client.connected().await?;
-        match client.multi(ops).await {
-            Ok((outcomes, _)) => Ok(outcomes),
-            Err(MultiError::Refused { op, code }) => Err(refused(op, code)),
-            Err(MultiError::ConnectionLoss) => Err(ClientError::ConnectionLoss),
-            Err(MultiError::SessionLost) => Err(client.session_error()),
+        let mut retries = 0..self.parents.len() + PARENT_RETRIES_MAX;
+        loop {
+            self.client.connected().await?;
+            let ops = if self.parents.is_empty() { take(&mut self.ops) } else { self.ops.clone() };
+            match self.client.multi(ops).await {
+                Ok((outcomes, _)) => return Ok(outcomes),
+                Err(MultiError::Refused { op, code }) => match self.parents.get(&op) {
+                    Some((parent, mode)) if code == Code::NoNode.to_i32() && retries.next().is_some() => {
+                        self.client.ensure_absolute(parent, *mode).await?;
+                    }
+                    _ => return Err(self.refused(op, code)),
+                },
+                Err(MultiError::ConnectionLoss) => return Err(ClientError::ConnectionLoss),
+                Err(MultiError::SessionLost) => return Err(self.client.session_error()),
+            }
         }
     }
 
+    fn refused(&self, op: usize, code: i32) -> ClientError {
+        ClientError::refused(code, self.paths.get(op).map_or("", String::as_str))
+    }
+
+    /// Records that the next operation may need the parent of `path`.
+    fn add_parent(&mut self, path: &str, mode: CreateMode) {
+        if !matches!(mode, CreateMode::Persistent | CreateMode::Container) {
+            self.invalid.get_or_insert(self.ops.len());
+        }
+        self.parents.insert(self.ops.len(), (parent(&self.client.root().absolute(path)).to_owned(), mode));
+    }
+
     fn push(mut self, path: &str, op: MultiOp<'a>) -> Transaction<'a> {
+        if is_invalid_in_op(&op) {
+            self.invalid.get_or_insert(self.ops.len());
+        }
         self.ops.push(op);
         self.paths.push(path.to_owned());
         self

@@ -9,10 +9,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
 use std::time::Duration;
-
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 use crate::connect_string::Address;
 use crate::transport::{self, Stream, Tls};
@@ -128,7 +125,8 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
     if !may_speak_tls {
         return Some(Findings { response: plain, speaks_tls: false, has_closed: false });
     }
-    let hello = exchange(connect(server)?, &client_hello(&server.host)?).ok()?;
+    let request = client_hello(&server.host)?;
+    let hello = exchange(connect(server)?, &request).ok()?;
     let (response, speaks_tls) = match (hello, tls) {
         (Response::Tls, None) => (Response::Tls, false),
         (Response::Tls, Some(_)) => {
@@ -165,11 +163,22 @@ fn exchange(mut stream: impl Read + Write, request: &[u8]) -> io::Result<Respons
 }
 
 /// Returns the first message of a TLS handshake, which is never completed.
+#[cfg(feature = "tls")]
 fn client_hello(host: &str) -> Option<Vec<u8>> {
+    use std::sync::Arc;
+
+    use rustls::{ClientConfig, ClientConnection, RootCertStore};
+
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let settings = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
     let settings = Arc::new(settings.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     let mut hello = Vec::new();
     ClientConnection::new(settings, transport::server_name(host).ok()?).ok()?.write_tls(&mut hello).ok()?;
     Some(hello)
+}
+
+/// Without TLS, a TLS port cannot be told from a quorum port, so neither is diagnosed.
+#[cfg(not(feature = "tls"))]
+fn client_hello(_: &str) -> Option<Vec<u8>> {
+    None
 }

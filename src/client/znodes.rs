@@ -18,9 +18,12 @@ use crate::core::{Failure, Reply, State};
 use crate::error::ClientError;
 use crate::handle::Client;
 pub use crate::path::parent;
+use crate::path::{is_invalid_in_op, validate};
 
 /// How many connections one read may lose, as it does if its reply is too large for the client.
 const READ_ATTEMPTS_MAX: usize = 20;
+/// How often parents are created again. A server may delete an empty container just before its child is created.
+pub(crate) const PARENT_RETRIES_MAX: usize = 5;
 
 /// The lifetime and naming of a new znode. The values are those of the wire protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -197,6 +200,9 @@ impl Client {
     /// See [`MultiError`].
     #[doc(hidden)]
     pub async fn multi(&self, ops: Vec<MultiOp<'_>>) -> Result<(Vec<OpOutcome>, i64), MultiError> {
+        if let Some(op) = ops.iter().position(is_invalid_in_op) {
+            return Err(MultiError::Refused { op, code: Code::BadArguments.to_i32() });
+        }
         let undecodable = MultiError::Refused { op: 0, code: Code::MarshallingError.to_i32() };
         let reply = match self.request(&Request::Multi(MultiRequest { ops })).await {
             Ok(reply) => reply,
@@ -279,14 +285,26 @@ impl Client {
     /// If the server rejects a create.
     pub async fn ensure(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
         // The empty path is the parent of a top-level znode.
-        let absolute = self.root().absolute(if path.is_empty() { "/" } else { path });
-        self.without_chroot().ensure_absolute(&absolute, mode).await.map_err(|error| match error {
-            ClientError::Refused { code, path } => ClientError::refused(code, &self.relative(&path)),
-            error => error,
-        })
+        let path = if path.is_empty() { "/" } else { path };
+        validate(path)?;
+        self.ensure_absolute(&self.root().absolute(path), mode).await
     }
 
-    async fn ensure_absolute(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
+    /// Like [`ensure`](Client::ensure), for a path that includes the chroot.
+    pub(crate) async fn ensure_absolute(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
+        let (client, mut retries) = (self.without_chroot(), 0..PARENT_RETRIES_MAX);
+        loop {
+            match client.create_each_level(path, mode).await {
+                Err(error) if error.is(Code::NoNode) && retries.next().is_some() => {}
+                Err(ClientError::Refused { code, path }) => {
+                    return Err(ClientError::refused(code, &self.relative(&path)));
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn create_each_level(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
         let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
         for end in ends {
             loop {

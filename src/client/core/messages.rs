@@ -84,6 +84,13 @@ pub enum State {
     Closed,
 }
 
+impl State {
+    /// Returns whether no other state can follow.
+    pub(crate) fn is_final(self) -> bool {
+        matches!(self, State::AuthFailed | State::Closed)
+    }
+}
+
 /// A watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {

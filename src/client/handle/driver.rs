@@ -124,7 +124,21 @@ impl Client {
 
     /// Records why a connection attempt failed.
     pub fn set_connect_error(&self, why: impl Into<Box<str>>) {
-        self.shared.lock().connect_error = Some(why.into());
+        let cause = why.into();
+        tracing::debug!(%cause, "connection attempt failed");
+        self.shared.lock().connect_error = Some(cause);
+    }
+
+    /// Records why a server refuses clients, unless the client has connected meanwhile.
+    pub(crate) fn set_refusal(&self, cause: String, valid_ms: i64) {
+        tracing::debug!(%cause, "connection attempt refused");
+        let mut session = self.shared.lock();
+        session.refusal = session.disconnected_at.map(|_| (cause.into(), session.now.plus(valid_ms)));
+    }
+
+    /// Returns when the last connection was lost, or `None` while there is one.
+    pub(crate) fn disconnected_at(&self) -> Option<Millis> {
+        self.shared.lock().disconnected_at
     }
 
     /// Records the diagnosis of the servers' ports, unless the client has connected meanwhile.

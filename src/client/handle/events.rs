@@ -7,7 +7,7 @@ use proto::record::{RemoveWatchesRequest, Request};
 
 use super::Client;
 use super::session::{Listener, Session};
-use crate::core::{Event, State};
+use crate::core::Event;
 use crate::watches::WatchKind;
 
 /// Added to the mode of an `addWatch`, this gives the watcher type of its `removeWatches`.
@@ -50,7 +50,7 @@ impl Events {
     /// No event is lost if the future is dropped.
     pub async fn recv(&self) -> Option<Event> {
         let next = self.client.shared.when(|session| match self.pop(session) {
-            None => matches!(session.state, State::Closed | State::AuthFailed).then_some(None),
+            None => session.state.is_final().then_some(None),
             event => Some(event),
         });
         next.await

@@ -1,6 +1,6 @@
 //! The state that all handles of a session share with its driver.
 //!
-//! Invariant: no waker is called while the mutex is held, because a waker may poll its future at once.
+//! Invariant: no waker or log subscriber is called while the mutex is held, because either may use the client at once.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::poll_fn;
@@ -16,6 +16,7 @@ use proto::record::{Acl, ControlRequest, Request};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use super::state_log::StateLog;
 use crate::chroot::Chroot;
 use crate::core::{Action, Core, Event, Failure, Reply, RequestId, State};
 use crate::injected_bug::InjectedClientBug;
@@ -25,7 +26,7 @@ use crate::transport::Tls;
 const EVENTS_MAX: usize = 10_000;
 
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
-type Answer = Result<Reply, Failure>;
+pub(super) type Answer = Result<Reply, Failure>;
 
 pub(super) struct Shared {
     session: Mutex<Session>,
@@ -41,6 +42,9 @@ pub(super) struct Session {
     pub core: Core,
     pub now: Millis,
     pub state: State,
+    pub state_log: StateLog,
+    /// The id of the latest session, for log events. It is 0 before the first.
+    logged_id: i64,
     /// The number of watch events and state changes so far.
     pub change_count: u64,
     /// The number of connections so far.
@@ -48,6 +52,8 @@ pub(super) struct Session {
     /// When the last connection was lost. `None` while there is one.
     pub disconnected_at: Option<Millis>,
     pub connect_error: Option<Box<str>>,
+    /// Why a running server refuses clients, and until when that is assumed to be true.
+    pub refusal: Option<(Box<str>, Millis)>,
     /// What is wrong with a server's port. It explains more than `connect_error`, until the first connection.
     pub wrong_port: Option<Box<str>>,
     /// Whether every server certainly has the wrong port or TLS setting. False after the first connection.
@@ -75,6 +81,8 @@ pub(super) struct Session {
 pub(super) struct Wakes {
     pub driver: bool,
     pub waiters: bool,
+    /// New states to log, with their session ids.
+    states: Vec<(State, i64)>,
     answers: Vec<(oneshot::Sender<Answer>, Answer)>,
 }
 
@@ -93,10 +101,13 @@ impl Shared {
             core,
             now,
             state: State::Suspended,
+            state_log: StateLog::new(State::Suspended),
+            logged_id: 0,
             change_count: 0,
             connection_count: 0,
             disconnected_at: Some(now),
             connect_error: None,
+            refusal: None,
             wrong_port: None,
             is_misdirected: false,
             alarm: None,
@@ -130,6 +141,7 @@ impl Shared {
         let (wakes, has_room) = (take(&mut session.wakes), session.core.has_room());
         let driver = session.sleeping_driver.take_if(|_| wakes.driver);
         drop(session);
+        wakes.states.into_iter().for_each(|(state, id)| log_state(state, id));
         // A send fails if the caller has just been cancelled.
         wakes.answers.into_iter().for_each(|(caller, answer)| drop(caller.send(answer)));
         if wakes.waiters {
@@ -259,15 +271,29 @@ impl Session {
     fn on_state(&mut self, state: State) {
         if let State::Connected { .. } = state {
             (self.disconnected_at, self.connection_count) = (None, self.connection_count + 1);
-            (self.wrong_port, self.is_misdirected) = (None, false);
+            (self.wrong_port, self.refusal, self.is_misdirected) = (None, None, false);
         } else {
             self.disconnected_at.get_or_insert(self.now);
         }
         self.state = state;
+        self.state_log.push(state);
+        self.logged_id = self.core.session().unwrap_or(self.logged_id);
+        self.wakes.states.push((state, self.logged_id));
         self.note_change();
     }
 
     fn note_change(&mut self) {
         (self.change_count, self.wakes.waiters) = (self.change_count + 1, true);
+    }
+}
+
+fn log_state(state: State, id: i64) {
+    let session = format_args!("{id:#x}");
+    match state {
+        State::Connected { is_read_only } => tracing::info!(%session, is_read_only, "connected"),
+        State::Suspended => tracing::warn!(%session, "connection lost; reconnecting"),
+        State::Lost => tracing::warn!(%session, "session expired; opening a new one"),
+        State::AuthFailed => tracing::warn!(%session, "authentication failed; check the credentials"),
+        State::Closed => tracing::info!(%session, "session closed"),
     }
 }

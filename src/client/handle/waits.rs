@@ -31,8 +31,8 @@ impl Client {
         future::or(connected, unreachable).await
     }
 
-    /// Waits until the state of the session satisfies `is_wanted`. A state that lasts only briefly may be missed: to
-    /// detect an expiry, compare [session ids](Client::session).
+    /// Waits until the state of the session satisfies `is_wanted`. A state that lasts only briefly may be missed,
+    /// whereas [`states`](Client::states) reports each one.
     pub async fn wait_for_state(&self, is_wanted: impl Fn(State) -> bool) {
         loop {
             let changes = self.change_count();
@@ -62,7 +62,8 @@ impl Client {
     /// Waits until the client has been without a connection for its connect timeout.
     pub(super) async fn until_unreachable(&self) {
         let Some(timeout_ms) = self.connect_timeout_ms else { return future::pending().await };
-        self.shared.when(|session| session.is_past(session.disconnected_at?.plus(timeout_ms)).then_some(())).await;
+        let deadline = |lost_at: Millis| lost_at.max(self.waits_since).plus(timeout_ms);
+        self.shared.when(|session| session.is_past(deadline(session.disconnected_at?)).then_some(())).await;
     }
 }
 

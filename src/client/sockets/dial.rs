@@ -38,6 +38,8 @@ pub(super) struct Dial {
     connecting: Vec<Receiver<io::Result<Link>>>,
     /// Connections that wait for the response to the handshake.
     handshaking: Vec<Link>,
+    /// The last server that closed its connection instead of responding.
+    closed_by: Option<Address>,
 }
 
 /// An open connection.
@@ -57,7 +59,14 @@ impl Dial {
         let (mut untried, handshake) =
             client.with_core(|core, _, _| (core.other_servers(&first), core.new_session_frame()));
         untried.push(first);
-        Dial { untried, next_start: client.now(), handshake, connecting: Vec::new(), handshaking: Vec::new() }
+        Dial {
+            untried,
+            next_start: client.now(),
+            handshake,
+            connecting: Vec::new(),
+            handshaking: Vec::new(),
+            closed_by: None,
+        }
     }
 
     /// Returns when the next attempt is due.
@@ -75,11 +84,17 @@ impl Dial {
         self.connecting.is_empty() && self.handshaking.is_empty()
     }
 
+    /// Returns a server that has closed its connection during the handshake since the last call.
+    pub fn take_closed_by(&mut self) -> Option<Address> {
+        self.closed_by.take()
+    }
+
     /// Starts the next attempt if it is due, advances the others, and returns the winner if there is one.
     pub fn poll(&mut self, client: &Client, waker: &Waker) -> Option<Link> {
         if client.now() >= self.next_start
             && let Some(server) = self.untried.pop()
         {
+            tracing::debug!(%server, "connecting");
             let (service, tls) = (client.with_core(|core, _, _| core.service().cloned()), client.tls().cloned());
             self.connecting.push(spawn_blocking(waker, move || Some(connect(server, service.as_ref(), tls.as_ref()))));
             self.next_start = client.now().plus(STAGGER_MS);
@@ -113,7 +128,7 @@ impl Dial {
                 Err(error) if is_retryable(&error) => continue,
                 Err(error) => explain(client, &error),
             };
-            self.handshaking.remove(index);
+            self.closed_by = Some(self.handshaking.remove(index).server);
             self.on_failure(client, cause);
         }
         None

@@ -1,0 +1,88 @@
+//! Applies the retry policy: handles that wait through an outage, and the pause before a retry.
+
+use futures_lite::future;
+use ids::Millis;
+use tree::code::Code;
+
+use super::{Client, millis};
+use crate::core::State;
+use crate::error::ClientError;
+use crate::retry::RetryPolicy;
+
+/// Rejections that depend on the server's condition instead of the request.
+const TRANSIENT_CODES: [Code; 5] =
+    [Code::NotReadOnly, Code::ThrottledOp, Code::SystemError, Code::SessionMoved, Code::SessionExpired];
+
+/// One task's series of failures.
+#[derive(Debug)]
+pub struct Backoff {
+    client: Client,
+    first_failure: Option<Millis>,
+    retry_count: u32,
+}
+
+impl Client {
+    /// Returns a handle to the same session with another retry policy.
+    pub fn with_retry_policy(&self, policy: RetryPolicy) -> Client {
+        Client { retry_policy: policy.into(), ..self.clone() }
+    }
+
+    /// Returns a handle whose operations wait through an outage for as long as the [`RetryPolicy`] allows, instead of the
+    /// connect timeout. If the outage has already begun, the policy's limit starts now.
+    ///
+    /// A write is still sent only once, and can fail with [`ClientError::ConnectionLoss`].
+    pub fn retrying(&self) -> Client {
+        self.retrying_since(self.now())
+    }
+
+    /// Creates the backoff for one task.
+    #[doc(hidden)]
+    pub fn backoff(&self) -> Backoff {
+        Backoff { client: self.clone(), first_failure: None, retry_count: 0 }
+    }
+
+    fn retrying_since(&self, waits_since: Millis) -> Client {
+        Client { connect_timeout_ms: self.retry_policy.limit().map(millis), waits_since, ..self.clone() }
+    }
+}
+
+impl Backoff {
+    /// Pauses after `error`, and waits for a connection. The caller then tries again.
+    ///
+    /// # Errors
+    /// If `error` is permanent, the policy's limit has passed, or the client has ended.
+    pub async fn wait(&mut self, error: ClientError) -> Result<(), ClientError> {
+        let now = self.client.now();
+        let since = *self.first_failure.get_or_insert(now);
+        let deadline = self.client.retry_policy.limit().map(|limit| since.plus(millis(limit)));
+        let is_transient = match error {
+            ClientError::ConnectionLoss => true,
+            // With a limit, the operation has already waited for all of it.
+            ClientError::Unreachable { .. } => deadline.is_none(),
+            _ => TRANSIENT_CODES.iter().any(|code| error.is(*code)),
+        };
+        if !is_transient || deadline.is_some_and(|deadline| now >= deadline) {
+            return Err(error);
+        }
+        let pause_ms = self.next_pause_ms();
+        let pause = async {
+            tracing::warn!(%error, pause_ms, "retrying");
+            let end = now.plus(pause_ms);
+            self.client.sleep_until(deadline.map_or(end, |deadline| deadline.min(end))).await;
+        };
+        // A closed client has no driver that would end the pause.
+        future::or(self.client.wait_for_state(State::is_final), pause).await;
+        self.client.retrying_since(since).connected().await.map(drop)
+    }
+
+    /// Ends the series after a success.
+    pub fn reset(&mut self) {
+        (self.first_failure, self.retry_count) = (None, 0);
+    }
+
+    fn next_pause_ms(&mut self) -> i64 {
+        let longest = millis(self.client.retry_policy.pause(self.retry_count));
+        self.retry_count = self.retry_count.saturating_add(1);
+        longest - self.client.random().cast_signed().rem_euclid(longest / 2 + 1)
+    }
+}

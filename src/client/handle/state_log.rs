@@ -1,0 +1,65 @@
+//! The recent states of a session, which each reader follows at its own position.
+//!
+//! Invariant: a reader that falls behind may miss states, but still learns that a session has expired.
+
+use std::collections::VecDeque;
+
+use crate::core::State;
+
+/// The most states that are kept.
+const STATES_MAX: usize = 1_000;
+
+pub(super) struct StateLog {
+    /// Never empty.
+    states: VecDeque<State>,
+    /// The position of the oldest state that is kept.
+    first: u64,
+    /// The position of the latest `Lost` that was dropped.
+    dropped_loss: Option<u64>,
+}
+
+impl StateLog {
+    pub fn new(initial: State) -> StateLog {
+        StateLog { states: [initial].into(), first: 0, dropped_loss: None }
+    }
+
+    pub fn push(&mut self, state: State) {
+        if self.states.len() == STATES_MAX {
+            if self.states.pop_front() == Some(State::Lost) {
+                self.dropped_loss = Some(self.first);
+            }
+            self.first += 1;
+        }
+        self.states.push_back(state);
+    }
+
+    /// Returns the position of the current state.
+    pub fn current(&self) -> u64 {
+        self.first + self.states.len() as u64 - 1
+    }
+
+    /// Returns the state for a reader at `position`, and the reader's next position.
+    pub fn read(&self, position: u64) -> Option<(State, u64)> {
+        if self.dropped_loss.is_some_and(|loss| position <= loss) {
+            return Some((State::Lost, self.first));
+        }
+        let position = position.max(self.first);
+        Some((*self.states.get(usize::try_from(position - self.first).ok()?)?, position + 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_that_falls_behind_still_sees_the_expiry() {
+        let mut log = StateLog::new(State::Suspended);
+        log.push(State::Lost);
+        (0..=STATES_MAX).for_each(|_| log.push(State::Suspended));
+        assert_eq!(log.states.len(), STATES_MAX);
+        assert_eq!(log.read(1), Some((State::Lost, 3)));
+        assert_eq!(log.read(2), Some((State::Suspended, 4)));
+        assert_eq!(log.read(log.current() + 1), None);
+    }
+}

@@ -1,0 +1,54 @@
+//! The stream of a session's states.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_lite::{Stream, StreamExt, stream};
+
+use super::Client;
+use crate::core::State;
+
+/// The state at the call of [`Client::states`], and then every change in order. It ends after [`State::Closed`] or
+/// [`State::AuthFailed`], and does not keep the session open.
+///
+/// A reader that is more than 1,000 states behind misses the oldest. If those include an expiry, it gets [`State::Lost`].
+pub struct States(Pin<Box<dyn Stream<Item = State> + Send + Sync>>);
+
+impl Client {
+    /// Subscribes to the states of the session.
+    pub fn states(&self) -> States {
+        let start = Some((Arc::clone(&self.shared), self.shared.lock().state_log.current()));
+        let states = stream::unfold(start, |reader| async move {
+            let (shared, position) = reader?;
+            let (state, next) = shared.when(|session| session.state_log.read(position)).await;
+            Some((state, (!state.is_final()).then_some((shared, next))))
+        });
+        States(Box::pin(states.fuse()))
+    }
+}
+
+impl States {
+    /// Waits for the next state. Returns `None` after the last one.
+    ///
+    /// # Cancel safety
+    /// No state is lost if the future is dropped.
+    pub async fn recv(&mut self) -> Option<State> {
+        self.next().await
+    }
+}
+
+impl Stream for States {
+    type Item = State;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<State>> {
+        self.0.as_mut().poll_next(context)
+    }
+}
+
+impl fmt::Debug for States {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("States").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,141 @@
+//! Deletes a subtree, children first, in batches.
+//!
+//! A pass lists and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows. For each
+//! level of the tree, a pass holds the children of at most [`LISTS_MAX`] znodes.
+
+use std::mem::take;
+
+use proto::record::{DeleteRequest, GetChildrenRequest, GetChildrenResponse, Request};
+use tree::code::Code;
+
+use crate::error::{ClientError, REQUEST_TOO_LARGE};
+use crate::handle::Client;
+use crate::path::{is_reserved, join, validate};
+use crate::znodes::{MultiError, decoded, delete};
+
+/// The default number of znodes in one transaction.
+const BATCH_LEN: usize = 100;
+/// The total length of paths at which a batch is sent, far below the default `jute.maxbuffer`.
+const BATCH_BYTES: usize = 128 << 10;
+/// The most znodes that are listed at once.
+const LISTS_MAX: usize = 200;
+/// The most passes over a subtree to which other clients keep adding znodes.
+const PASSES_MAX: usize = 10;
+
+impl Client {
+    /// Deletes a znode and all its descendants, and returns how many deletions the server has confirmed. A missing znode
+    /// is not an error. With a chroot, `/` is the chroot's own znode, which is deleted too.
+    ///
+    /// This is not atomic. It continues after a connection loss, and also deletes znodes that are added meanwhile.
+    ///
+    /// # Errors
+    /// [`Code::BadArguments`] for the ensemble's root and the servers' own znodes, of which nothing is deleted.
+    /// [`Code::NotEmpty`] if other clients keep adding znodes. Also if the server rejects a request, or no server responds.
+    ///
+    /// # Cancel safety
+    /// Part of the subtree may remain, as after an error.
+    pub async fn delete_recursive(&self, path: &str) -> Result<u64, ClientError> {
+        self.delete_in_batches(path, BATCH_LEN, |_| {}).await
+    }
+
+    /// Like [`delete_recursive`](Client::delete_recursive). Calls `progress` with the total after each batch.
+    #[doc(hidden)]
+    pub async fn delete_in_batches(
+        &self,
+        path: &str,
+        batch_len: usize,
+        mut progress: impl FnMut(u64),
+    ) -> Result<u64, ClientError> {
+        validate(path)?;
+        if is_reserved(&self.root().absolute(path)) {
+            return Err(ClientError::refused(Code::BadArguments.to_i32(), path));
+        }
+        let mut count = 0;
+        for _ in 0..PASSES_MAX {
+            let mut pass =
+                Pass { client: self, unlisted: vec![path.to_owned()], listed: Vec::new(), is_complete: true };
+            while let Some(batch) = pass.next_batch(batch_len.max(1)).await? {
+                count += pass.delete_batch(&batch).await?;
+                progress(count);
+            }
+            if pass.is_complete {
+                return Ok(count);
+            }
+        }
+        Err(ClientError::refused(Code::NotEmpty.to_i32(), path))
+    }
+}
+
+/// One traversal of the subtree.
+struct Pass<'c> {
+    client: &'c Client,
+    /// The paths that are listed next.
+    unlisted: Vec<String>,
+    /// A stack of paths, each with the names of its children that are not yet listed. A child is above its parent.
+    listed: Vec<(String, Vec<String>)>,
+    /// False once a znode had a child that this pass has not seen.
+    is_complete: bool,
+}
+
+impl Pass<'_> {
+    /// Returns the next paths, children before their parents and siblings sorted by name.
+    async fn next_batch(&mut self, len_max: usize) -> Result<Option<Vec<String>>, ClientError> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < len_max && bytes < BATCH_BYTES {
+            self.list().await?;
+            let Some((path, mut names)) = self.listed.pop() else { break };
+            if names.is_empty() {
+                bytes += self.client.root().absolute(&path).len();
+                batch.push(path);
+            } else {
+                self.unlisted =
+                    names.drain(names.len().saturating_sub(LISTS_MAX)..).map(|name| join(&path, &name)).collect();
+                self.listed.push((path, names));
+            }
+        }
+        Ok(Some(batch).filter(|batch| !batch.is_empty()))
+    }
+
+    /// Moves the unlisted znodes that still exist to the stack.
+    async fn list(&mut self) -> Result<(), ClientError> {
+        let paths = take(&mut self.unlisted);
+        let requests: Vec<_> = paths
+            .iter()
+            .map(|path| Request::GetChildren(GetChildrenRequest { path: path.into(), watch: false }))
+            .collect();
+        let replies = self.client.read_all(&requests, &paths).await;
+        for (path, reply) in paths.iter().zip(replies) {
+            let Some(reply) = reply? else { continue };
+            let mut names = decoded::<GetChildrenResponse<'_>>(&reply.record, path)?.children;
+            names.sort_unstable_by(|a, b| b.cmp(a));
+            self.listed.push((path.clone(), names.into_iter().map(String::from).collect()));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of deleted znodes.
+    async fn delete_batch(&mut self, batch: &[String]) -> Result<u64, ClientError> {
+        let recoverable = [Code::NoNode.to_i32(), Code::NotEmpty.to_i32(), REQUEST_TOO_LARGE];
+        match self.client.multi(batch.iter().map(delete).collect()).await {
+            Ok(_) => Ok(batch.len() as u64),
+            Err(MultiError::Refused { op, code }) if !recoverable.contains(&code) => {
+                Err(ClientError::refused(code, batch.get(op).map_or("", String::as_str)))
+            }
+            Err(_) => self.delete_each(batch).await,
+        }
+    }
+
+    /// Deletes the znodes separately, so that a concurrent change affects only one of them.
+    async fn delete_each(&mut self, batch: &[String]) -> Result<u64, ClientError> {
+        let requests: Vec<_> =
+            batch.iter().map(|path| Request::Delete(DeleteRequest { path: Some(path.into()), version: -1 })).collect();
+        let mut count = 0;
+        for reply in self.client.read_all(&requests, batch).await {
+            match reply {
+                Err(error) if error.is(Code::NotEmpty) => self.is_complete = false,
+                reply => count += u64::from(reply?.is_some()),
+            }
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,76 @@
+//! Asks a server that closes connections during the handshake for its reason, which the protocol cannot carry.
+//!
+//! Invariant: at most one query runs at a time, and its result changes only the text of errors.
+
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::task::Waker;
+
+use ids::Millis;
+
+use super::dial::spawn_blocking;
+use crate::connect_string::Address;
+use crate::error::REFUSES_CLIENTS;
+use crate::four_letter::send_command_with;
+use crate::handle::Client;
+use crate::survey::ServerStats;
+
+/// The time before the first query of an outage, and between queries. A normal election ends sooner.
+const INTERVAL_MS: i64 = 1_000;
+/// How long a reason is reported. The server may have stopped since.
+const VALID_MS: i64 = 3 * INTERVAL_MS;
+
+#[derive(Default)]
+pub(super) struct RefusalCheck {
+    /// When the last query started, and a channel that closes when it ends.
+    last: Option<(Millis, Receiver<()>)>,
+}
+
+impl RefusalCheck {
+    /// Called when `server` has closed a connection. Starts a query on another thread, if one is due.
+    pub fn on_closed(&mut self, client: &Client, server: Address) {
+        let now = client.now();
+        let is_due = |since: Millis| now >= since.plus(INTERVAL_MS);
+        let is_idle = self
+            .last
+            .as_ref()
+            .is_none_or(|(started, end)| is_due(*started) && end.try_recv() != Err(TryRecvError::Empty));
+        if is_idle && client.disconnected_at().is_some_and(is_due) {
+            let client = client.for_background();
+            self.last = Some((now, spawn_blocking(Waker::noop(), move || query(&client, &server))));
+        }
+    }
+}
+
+fn query(client: &Client, server: &Address) -> Option<()> {
+    let reason = reason(&send_command_with(server, "srvr", client.tls()).ok()??)?;
+    client.set_refusal(format!("{server}{REFUSES_CLIENTS}{reason}"), VALID_MS);
+    Some(())
+}
+
+/// Returns the reason and the next step, from a response to `srvr`.
+fn reason(response: &str) -> Option<&'static str> {
+    let stats = ServerStats::read(response, "", "");
+    if response.contains("not currently serving requests") {
+        Some("it has no leader or is still starting; check that a majority of the members is running and connected")
+    } else if stats.is_draining() {
+        Some("it is draining; connect to another member")
+    } else if stats.mode == "leader" {
+        Some("it is the leader, probably with leaderServes=no; connect to another member")
+    } else if stats.mode == "read-only" {
+        Some("it has no leader and is read-only; check that a majority of the members is running and connected")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_server_that_refuses_clients_has_a_reason() {
+        assert!(reason("Mode: read-only\n").unwrap().contains("read-only"));
+        assert!(reason("Mode: leader\n").unwrap().contains("leaderServes"));
+        assert_eq!(["", "Mode: follower\n", "HTTP/1.1 400"].map(reason), [None; 3]);
+    }
+}
