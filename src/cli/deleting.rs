@@ -1,7 +1,7 @@
 //! Deletes znodes and whole subtrees: `rm` and `deleteall`.
 
 use client::error::ClientError;
-use client::znodes::{MultiError, delete};
+use client::path::is_reserved;
 use output::errln;
 use serde_json::json;
 use tree::code::Code;
@@ -10,14 +10,12 @@ use crate::copier::progress;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::session::{Cli, ZnodeLocation};
-use crate::walk::{Walk, WalkDetail, WalkStep};
+use crate::walk::WalkDetail;
 
 /// The default number of znodes that are deleted in one transaction.
 const BATCH: usize = 100;
 /// The largest batch, which must fit `jute.maxbuffer`. It is zkCli's default.
 const BATCH_MAX: usize = 1_000;
-/// The znodes that a server never deletes. The root is the empty path.
-const RESERVED: [&str; 4] = ["", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
 
 /// Deletes each path. Like rm(1), it continues after a path that it cannot delete.
 pub(super) async fn rm(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
@@ -59,7 +57,7 @@ pub(super) async fn deleteall(cli: &Cli, given: &ParsedArgs) -> Result<(), CliEr
 
 /// Checks that the whole subtree can be listed, passes each path to `each`, and returns the number of znodes.
 async fn check_deletable(place: &ZnodeLocation, is_recursive: bool, each: impl Fn(&str)) -> Result<u64, CliError> {
-    if RESERVED.contains(&place.path.as_str()) {
+    if is_reserved(&place.absolute("")) {
         let name = place.name("");
         return Err(format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into());
     }
@@ -77,34 +75,14 @@ async fn check_deletable(place: &ZnodeLocation, is_recursive: bool, each: impl F
 /// Deletes a subtree, children first, and returns the number of deleted znodes.
 async fn delete_all(place: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
     check_deletable(place, true, |_| {}).await?;
-    let (mut walk, bar) = (place.walk(WalkDetail::Names).await?, progress("deleted"));
-    loop {
-        let batch = next_batch(&mut walk, batch_len).await.map_err(|error| place.map_error(error))?;
-        if batch.is_empty() {
-            bar.finish_and_clear();
-            return Ok(bar.position());
+    let bar = progress("deleted");
+    let deleted = place.client.delete_in_batches(&place.path, batch_len, |count| bar.set_position(count)).await;
+    bar.finish_and_clear();
+    deleted.map_err(|error| match error {
+        ClientError::Refused { .. } => {
+            let hint = Some("check the ACLs with getAcl, and stop the clients that write to the subtree");
+            CliError { hint, .."Failed to delete some node(s) in the subtree!".into() }
         }
-        match place.client.multi(batch.iter().map(|path| delete(place.absolute(path))).collect()).await {
-            Ok(_) => bar.inc(batch.len() as u64),
-            Err(MultiError::Refused { .. }) => {
-                bar.finish_and_clear();
-                let hint = Some("check the ACLs with getAcl, and stop the clients that write to the subtree");
-                return Err(CliError { hint, .."Failed to delete some node(s) in the subtree!".into() });
-            }
-            Err(_) => return Err(ClientError::ConnectionLoss.to_string().into()),
-        }
-    }
-}
-
-/// Returns the next relative paths, children before their parents.
-async fn next_batch(walk: &mut Walk, len_max: usize) -> Result<Vec<String>, ClientError> {
-    let mut batch = Vec::new();
-    while batch.len() < len_max
-        && let Some(step) = walk.next().await?
-    {
-        if let WalkStep::Leave(path) = step {
-            batch.push(path);
-        }
-    }
-    Ok(batch)
+        error => place.map_error(error),
+    })
 }
