@@ -21,7 +21,7 @@ const POLL_INTERVAL_MS: i64 = 20;
 pub(crate) enum ControlError {
     #[error("the server runs ZooKeeper or an older version of Ringkeeper, which does not support this request")]
     Unsupported,
-    #[error("no permission to {0} /zookeeper/config; give credentials with --auth")]
+    #[error("no permission to {0} /zookeeper/config: the credentials are missing, wrong or insufficient; check --auth")]
     NoPermission(&'static str),
     #[error("{0}")]
     Refused(String),

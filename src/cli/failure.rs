@@ -68,7 +68,7 @@ const JAVA_ERROR_NAMES: [(Code, &str); 10] = [
 const HINTS: [(Code, &str); 8] = [
     (Code::SystemError, "the disk is full, or the data has reached ringkeeper.dataMemoryMb; see the server's log"),
     (Code::NotEmpty, "use deleteall to delete the znode with its descendants"),
-    (Code::NoAuth, "authenticate with addauth digest user:password; getAcl shows the znode's permissions"),
+    (Code::NoAuth, "check the user and password in --auth or addauth; getAcl shows the znode's permissions"),
     (Code::BadVersion, "use stat to see the current version"),
     (Code::SessionClosedRequireSaslAuth, "authenticate with --auth sasl:user:password"),
     (Code::QuotaExceeded, "use listquota to see the limits"),

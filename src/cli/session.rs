@@ -99,8 +99,7 @@ impl ZnodeLocation {
     ) -> Result<T, CliError> {
         let silence = async {
             self.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-            let why = self.client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
-            Err(format!("no server responds at {}{why}", self.name("")).into())
+            Err(self.client.describe_outage(self.name("")).into())
         };
         future::or(work, silence).await
     }

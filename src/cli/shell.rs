@@ -16,6 +16,7 @@ mod script;
 use std::io::{self, IsTerminal};
 
 use client::handle::Events;
+use client::{ClientError, State};
 use futures_channel::mpsc;
 use futures_lite::{Stream, StreamExt, future, stream};
 use output::errln;
@@ -220,8 +221,7 @@ impl Shell {
                 return future::pending().await;
             }
             client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-            let why = client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
-            Err(format!("no server responds at {target}{why}").into())
+            Err(client.describe_outage(&target).into())
         };
         let mut next = Next::Line;
         let signalled = async {
@@ -230,7 +230,13 @@ impl Shell {
         };
         match future::or(signalled, future::or(done, silence)).await {
             Ok(()) => self.code = 0,
-            Err(problem) => self.fail(&acls.abandon(problem).await),
+            Err(mut problem) => {
+                // A raw request reports only that its session has ended.
+                if client.state() == State::AuthFailed && problem.text == ClientError::SessionExpired.to_string() {
+                    problem.text = ClientError::AuthFailed.to_string();
+                }
+                self.fail(&acls.abandon(problem).await);
+            }
         }
         if !self.cli.client.is_same(&client) {
             self.events = self.cli.client.events();

@@ -145,7 +145,8 @@ fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String
         format!("{} reported its {listed} busiest connections, and left out {unlisted}.", report.name)
     });
     let is_hidden = busiest.iter().any(|load| load.client.session == 0);
-    let hidden = "Session ids are hidden without write permission on /zookeeper/config; give credentials with --auth.";
+    let hidden = "Session ids are hidden without write permission on /zookeeper/config: the credentials are \
+                  missing, wrong or insufficient; check --auth.";
     cut.chain(is_hidden.then(|| hidden.to_owned())).collect()
 }
 

@@ -68,8 +68,7 @@ pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     let base = root.trim_end_matches('/');
     let warn = async {
         cli.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-        let why = cli.client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
-        errln!("no server responds at {}{why}; still trying", cli.target);
+        errln!("{}; still trying", cli.client.describe_outage(&cli.target));
         future::pending().await
     };
     // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.

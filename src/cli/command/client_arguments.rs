@@ -33,7 +33,7 @@ const SERVICE: &str = "zookeeper/_HOST";
 const HINTS: [(Code, &str); 5] = [
     (Code::NoAuth, ", which --auth or --auth-file provide"),
     (Code::InvalidAcl, "; give them with --auth"),
-    (Code::SessionClosedRequireSaslAuth, "; give credentials with --auth"),
+    (Code::SessionClosedRequireSaslAuth, "; the credentials are missing or of another scheme; check --auth"),
     (Code::AuthFailed, "; check --auth"),
     (Code::QuotaExceeded, "; `ringkeeper cli listquota` shows the limits"),
 ];
@@ -209,8 +209,7 @@ impl ClientArguments {
 
     /// Returns the error for an unreachable ensemble, including the last connection error.
     pub fn unreachable_error(&self, client: &Client) -> CommandError {
-        let why = client.connect_error().map_or_else(String::new, |why| format!(" ({why})"));
-        CommandError::from(format!("no server responds at {}{why}", self.server))
+        CommandError::from(client.describe_outage(&self.server))
     }
 }
 

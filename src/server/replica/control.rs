@@ -174,7 +174,10 @@ fn check_permission(requests: &Requests<'_>, message: &ControlMessage) -> Result
     if matches!(request, ControlRequest::Status { .. }) || is_allowed(caller, perms::WRITE, &tree, schemes) {
         return Ok(());
     }
-    Err(format!("no permission to write /zookeeper/config at member {id}; give credentials with --auth"))
+    Err(format!(
+        "no permission to write /zookeeper/config at member {id}: the credentials are missing, wrong or \
+         insufficient; check --auth"
+    ))
 }
 
 /// Logs the user of a change that another member has sent, because the reply may never reach that member.

@@ -3,6 +3,7 @@
 
 mod authority;
 mod leader;
+mod refusals;
 mod sessions;
 mod top;
 
@@ -22,7 +23,7 @@ const CONTROL_OP: i32 = 0x524b_0002;
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 /// Parts of the errors that a busy host can cause, and after which a command is repeated.
-const TRANSIENT: [&str; 5] = ["is lagging", "catching up", "did not reply", "try again", "no server responds"];
+const TRANSIENT: [&str; 5] = ["is lagging", "catching up", "did not reply", "try again", "no server "];
 
 /// Returns settings with the default whitelist, a super user, and no election by chance.
 fn settings() -> Settings {
