@@ -32,6 +32,8 @@ const LABELS_MAX: usize = 3;
 
 /// The maximum number of evenly spaced ticks on the y axis.
 const Y_TICKS: usize = 6;
+/// [`rounded`] would label a percentile with more nines as 100.
+const NINES_MAX: u8 = 8;
 
 /// A named series of points.
 pub type Series<'n> = (&'n str, Vec<(f64, f64)>);
@@ -61,15 +63,17 @@ pub(super) struct Mark {
     pub label: Option<String>,
 }
 
-/// What the y values of a chart are.
+/// What the values on an axis are.
 #[derive(Clone, Copy)]
 pub(super) enum Scale {
     Linear,
     /// Base-10 logarithms. The ticks are at the logarithms of round numbers.
     Log,
+    /// Percentiles as their number of nines: 1 is 90%, and 2 is 99%. The ticks are at whole numbers.
+    Nines,
 }
 
-/// The y axis.
+/// An axis whose ticks suit its scale.
 struct Axis(RangedCoordf64, Scale);
 
 impl Ranged for Axis {
@@ -83,6 +87,7 @@ impl Ranged for Axis {
     fn key_points<Hint: KeyPointHint>(&self, hint: Hint) -> Vec<f64> {
         match self.1 {
             Scale::Log if hint.max_num_points() > 0 => log_ticks(&self.range()),
+            Scale::Nines if hint.max_num_points() > 0 => nines_ticks(&self.range()),
             _ => self.0.key_points(hint),
         }
     }
@@ -110,7 +115,13 @@ fn log_ticks(range: &Range<f64>) -> Vec<f64> {
     }
 }
 
-type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<RangedCoordf64, Axis>>;
+/// Returns the ticks of an axis of percentiles. A short axis also has room for the median.
+fn nines_ticks(range: &Range<f64>) -> Vec<f64> {
+    let median = (range.end < 4.0).then_some(std::f64::consts::LOG10_2);
+    (0..=NINES_MAX).map(f64::from).chain(median).filter(|tick| range.contains(tick)).collect()
+}
+
+type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<Axis, Axis>>;
 
 /// Formats a label on a logarithmic axis, given the value's base-10 logarithm.
 pub fn decade(log: &f64) -> String {
@@ -140,22 +151,23 @@ impl Chart<'_> {
     /// # Panics
     /// Never, because drawing into a string cannot fail.
     pub fn svg(self) -> String {
-        self.svg_with(Scale::Linear, Vec::new())
+        self.svg_with([Scale::Linear; 2], Vec::new())
     }
 
-    pub(super) fn svg_with(mut self, scale: Scale, mut marks: Vec<Mark>) -> String {
+    /// Renders the chart with marks, and with these scales for x and y.
+    pub(super) fn svg_with(mut self, scales: [Scale; 2], mut marks: Vec<Mark>) -> String {
         marks.retain(|mark| mark.x.abs() < LARGEST);
         let mut svg = String::new();
         for (_, line) in &mut self.lines {
             line.retain(|(x, y)| x.abs() < LARGEST && y.abs() < LARGEST);
         }
         if self.lines.iter().any(|(_, line)| !line.is_empty()) {
-            self.draw(scale, &marks, &mut svg).expect("drawing into a string cannot fail");
+            self.draw(scales, &marks, &mut svg).expect("drawing into a string cannot fail");
         }
         svg
     }
 
-    fn draw(self, scale: Scale, marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
+    fn draw(self, scales: [Scale; 2], marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
         let x = range(points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x)), self.from);
         let mut y = range(points.map(|(_, y)| *y), self.from);
@@ -168,7 +180,7 @@ impl Chart<'_> {
             .margin_right(35)
             .x_label_area_size(25)
             .y_label_area_size(60)
-            .build_cartesian_2d(x, Axis(y.into(), scale))?;
+            .build_cartesian_2d(Axis(x.into(), scales[0]), Axis(y.into(), scales[1]))?;
         chart
             .configure_mesh()
             .x_labels(7)

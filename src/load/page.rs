@@ -130,7 +130,7 @@ fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     let nines = |nines: &f64| format!("{}%", rounded(&(100.0 - 100.0 / 10_f64.powf(*nines))));
     let y_label = |log: &f64| rounded(&10_f64.powf(*log));
     Chart { title: &title, lines: lines.collect(), from: None, x_label: &nines, y_label: &y_label }
-        .svg_with(Scale::Log, Vec::new())
+        .svg_with([Scale::Nines, Scale::Log], Vec::new())
 }
 
 fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> Option<f64>) -> String {
@@ -146,13 +146,29 @@ fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint
         }));
     }
     let x_label = |second: &f64| format!("{} s", rounded(second));
-    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg_with(Scale::Linear, marks)
+    Chart { title, lines, from: Some(0.0), x_label: &x_label, y_label: &rounded }.svg_with([Scale::Linear; 2], marks)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::report::tests::report;
+
+    /// Regression: a short run had a tick at half a nine, labelled "68.377223%".
+    #[test]
+    fn percentile_ticks_are_round() {
+        let labels = |last: f64| {
+            let mut one = report(2_000).measurements.remove(0);
+            one.operations.get_mut("set").unwrap().curve_ns = vec![(0.0, 1_000), (last, 9_000)];
+            let svg = percentiles("set", &[("", &one)]);
+            let mut labels: Vec<_> = svg.lines().filter(|line| line.ends_with('%')).collect();
+            labels.sort_unstable();
+            labels.join(" ")
+        };
+        assert_eq!(labels(0.75), "0% 50%");
+        assert_eq!(labels(0.995), "0% 50% 90% 99%");
+        assert_eq!(labels(0.999_95), "0% 90% 99% 99.9% 99.99%");
+    }
 
     #[test]
     fn runs_share_a_section_and_text_is_escaped() {
