@@ -173,6 +173,8 @@ mod tests {
             pending_syncs: 0,
             leads_for_ms,
             members,
+            leaderless_for_ms: None,
+            terms: Vec::new(),
         }
     }
 

@@ -107,6 +107,36 @@ pub struct EnsembleStatus {
     pub leads_for_ms: Option<i64>,
     /// The leader's view of the other members.
     pub members: Vec<LearnerStatus>,
+    /// How long it has been without a leader, ms.
+    pub leaderless_for_ms: Option<i64>,
+    /// Its latest terms, oldest first.
+    pub terms: Vec<TermStart>,
+}
+
+/// The moment at which a member began to serve under a leader. Its role may be the same as before.
+#[derive(Clone, Copy, Debug)]
+pub struct TermStart {
+    /// The time on the wall clock.
+    pub at: Millis,
+    /// The leader, which may be this member.
+    pub leader: Option<Sid>,
+    /// How long the member had been without a leader, ms.
+    pub waited_ms: i64,
+    /// What came before.
+    pub cause: TermCause,
+}
+
+/// Why a member began a term.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TermCause {
+    /// The member started.
+    Start,
+    /// The previous leader handed over, as planned.
+    Handover,
+    /// A leader was elected.
+    Election,
+    /// The member lost its leader and joined it again, in the same epoch.
+    Rejoin,
 }
 
 /// The leader's view of another member.

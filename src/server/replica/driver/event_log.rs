@@ -5,6 +5,13 @@ use zab::origin::EnsembleId;
 use zab::outbox::{CloseReason, ZabEvent};
 use zab::sync::SyncKind;
 
+/// The reasons for leaving a leader that an operator has asked for. They are no cause for a warning.
+const PLANNED_REASONS: [&str; 3] = [
+    "the leader handed over to a successor",
+    "the new configuration has a different leader",
+    "the new configuration changes this member's role",
+];
+
 /// Returns the error of a member that would have to discard its data to join the leader.
 pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> String {
     if theirs.is_restored() {
@@ -116,9 +123,15 @@ pub(super) fn log_event(event: &ZabEvent) {
         }
         ZabEvent::Resigns { reason } => tracing::warn!(reason, "giving up leadership"),
         ZabEvent::HandsOver { successor } => tracing::info!(successor = successor.to_u64(), "handing leadership over"),
-        ZabEvent::LeftLeader { leader, reason } => {
-            tracing::warn!(leader = leader.to_u64(), reason, "leaving the leader");
-        }
+        ZabEvent::LeftLeader { leader, reason } => log_left_leader(*leader, reason),
+    }
+}
+
+fn log_left_leader(leader: Sid, reason: &str) {
+    if PLANNED_REASONS.contains(&reason) {
+        tracing::info!(leader = leader.to_u64(), reason, "leaving the leader");
+    } else {
+        tracing::warn!(leader = leader.to_u64(), reason, "leaving the leader");
     }
 }
 

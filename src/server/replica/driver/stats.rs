@@ -5,11 +5,11 @@
 //!
 //! This is for reporting only. The protocol makes no decisions from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use ids::{Millis, Sid};
+use ids::{Epoch, Millis, Sid};
 use metrics::{Counter, Metrics, Sizes, Summary};
-use status::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode};
+use status::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode, TermCause, TermStart};
 use zab::message::Packet;
 use zab::outbox::{CloseReason, ServingState, ZabEvent};
 
@@ -22,6 +22,12 @@ const CHECK_INTERVAL_MS: i64 = 100;
 /// The minimum interval between warnings about too many concurrent syncs, in ms. A rejected observer retries several
 /// times a second.
 const SYNC_LIMIT_WARNING_INTERVAL_MS: i64 = 10_000;
+
+/// How long the other members may take to join the successor after a handover before it warns, in ms.
+const JOIN_GRACE_MS: i64 = 5_000;
+
+/// The number of terms that are remembered for the web page.
+const TERMS_MAX: usize = 64;
 
 /// The last logged state of each member, and the monotonic start times of this member's current phases.
 #[derive(Debug, Default)]
@@ -42,6 +48,11 @@ pub struct MemberStats {
     left_behind: u64,
     /// When the warning about too many concurrent observer syncs may be logged again.
     next_sync_warning_at: Millis,
+    terms: VecDeque<TermStart>,
+    /// The epoch of the latest term.
+    served_epoch: Option<Epoch>,
+    /// Whether this member last left a leader in a handover, and has needed no election since.
+    was_handed_over: bool,
 }
 
 impl MemberStats {
@@ -57,6 +68,8 @@ impl MemberStats {
             pending_syncs,
             leads_for_ms: self.leading_since.map(|since| now.to_i64() - since.to_i64()),
             members: member.members(),
+            leaderless_for_ms: self.idle_since.map(|since| now.to_i64() - since.to_i64()),
+            terms: self.terms.iter().copied().collect(),
         }
     }
 
@@ -64,6 +77,9 @@ impl MemberStats {
     pub fn on_standing(&mut self, standing: ServingState, now: Millis) {
         if matches!(standing, ServingState::Idle | ServingState::HandingOver) {
             self.leading_since = None;
+            self.was_handed_over =
+                standing == ServingState::HandingOver && (self.idle_since.is_none() || self.was_handed_over);
+            self.states.clear();
             self.idle_since.get_or_insert(now);
         }
     }
@@ -73,6 +89,7 @@ impl MemberStats {
         match event {
             ZabEvent::Looking { .. } => {
                 metrics.count(Counter::Looking, 1);
+                self.was_handed_over = false;
                 self.electing_since.get_or_insert(now);
                 self.idle_since.get_or_insert(now);
             }
@@ -112,7 +129,9 @@ impl MemberStats {
     }
 
     /// Records the durations that end when the member starts serving clients.
-    pub fn on_serving(&mut self, mode: Mode, metrics: &mut Metrics, now: Millis) {
+    pub fn on_serving(&mut self, mode: Mode, member: &Member, metrics: &mut Metrics) {
+        let (now, wall) = (member.clock_read_at().monotonic, member.clock_read_at().wall);
+        self.record_term(member.peer().leader(), member.peer().epochs().current, now, wall);
         let (idle_since, syncing_since) = (self.idle_since.take(), self.syncing_since.take());
         record_duration(metrics, Summary::Unavailable, idle_since, now);
         match mode {
@@ -139,15 +158,32 @@ impl MemberStats {
         let synced: Vec<_> = self.syncing.extract_if(.., |sid, _| is_synced(*sid)).collect();
         synced.into_iter().for_each(|(_, is_snap)| self.record_in_flight(is_snap, metrics));
         record_lag(&members, metrics);
+        let are_joining =
+            self.was_handed_over && self.leading_since.is_none_or(|since| now < since.plus(JOIN_GRACE_MS));
         for LearnerStatus { sid, state, last, lag_zxids, lag_ms, seen_ms, .. } in members {
             let member = sid.to_u64();
             match state {
+                MemberState::Lagging | MemberState::Down if are_joining && !self.states.contains_key(&sid) => {}
                 _ if self.states.insert(sid, state) == Some(state) => {}
                 MemberState::Up => tracing::info!(member, %last, "a member is up"),
                 MemberState::Lagging => tracing::warn!(member, %last, lag_zxids, lag_ms, seen_ms, "a member is behind"),
                 MemberState::Down => tracing::warn!(member, "a member is down"),
             }
         }
+    }
+
+    fn record_term(&mut self, leader: Option<Sid>, epoch: Epoch, now: Millis, wall: Millis) {
+        let cause = match self.served_epoch.replace(epoch) {
+            None => TermCause::Start,
+            Some(served) if served == epoch => TermCause::Rejoin,
+            Some(_) if self.was_handed_over => TermCause::Handover,
+            Some(_) => TermCause::Election,
+        };
+        if self.terms.len() == TERMS_MAX {
+            self.terms.pop_front();
+        }
+        let waited_ms = self.idle_since.map_or(0, |since| now.to_i64() - since.to_i64());
+        self.terms.push_back(TermStart { at: wall, leader, waited_ms, cause });
     }
 
     /// Samples the number of syncs in progress. Called whenever one starts or ends.
@@ -166,4 +202,28 @@ pub fn record_lag(members: &[LearnerStatus], metrics: &mut Metrics) {
 
 fn record_duration(metrics: &mut Metrics, summary: Summary, since: Option<Millis>, now: Millis) {
     since.iter().for_each(|since| metrics.record(summary, (now.to_i64() - since.to_i64()).max(0).unsigned_abs()));
+}
+
+#[cfg(test)]
+mod tests {
+    use ServingState::{HandingOver, Idle};
+
+    use super::*;
+
+    #[test]
+    fn only_a_handover_that_succeeds_is_reported_as_one() {
+        let (mut stats, now) = (MemberStats::default(), Millis::new(0));
+        let mut cause = |standings: &[ServingState], epoch| {
+            standings.iter().for_each(|standing| stats.on_standing(*standing, now));
+            stats.record_term(None, Epoch::new(epoch), now, now);
+            stats.idle_since = None;
+            stats.terms.back().unwrap().cause
+        };
+        assert_eq!(cause(&[Idle], 1), TermCause::Start);
+        assert_eq!(cause(&[HandingOver], 2), TermCause::Handover);
+        assert_eq!(cause(&[HandingOver, Idle], 3), TermCause::Election);
+        assert_eq!(cause(&[Idle, HandingOver], 5), TermCause::Election);
+        (0..TERMS_MAX).for_each(|_| assert_eq!(cause(&[Idle], 5), TermCause::Rejoin));
+        assert_eq!(stats.terms.len(), TERMS_MAX);
+    }
 }

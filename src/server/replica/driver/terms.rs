@@ -45,7 +45,7 @@ impl Driver<'_> {
             ServingState::Learning { .. } => self.learn(term),
             standing => unreachable!("a member that is {standing:?} has not joined a leader"),
         };
-        self.state.stats.on_serving(mode, self.metrics, self.member.clock_read_at().monotonic);
+        self.state.stats.on_serving(mode, self.member, self.metrics);
         self.serve_as(mode);
         // The next tick reads the learners whose requests had to wait.
         self.member.alarm.notify();
