@@ -24,6 +24,8 @@ use ids::Millis;
 use tree::code::Code;
 
 use crate::ephemerals::{Cleanup, Ephemerals, uuid};
+use crate::paths::{child, validate};
+use crate::recovery::waiting;
 
 /// The znode that lets all participants enter a double barrier.
 const READY: &str = "ready";
@@ -33,6 +35,7 @@ const READY: &str = "ready";
 /// # Errors
 /// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
+    validate(path)?;
     client.ensure(path, CreateMode::Persistent).await.inspect(|()| client.note_created(path))
 }
 
@@ -44,26 +47,26 @@ pub async fn open(client: &Client, path: &str) -> Result<(), ClientError> {
     client.remove(path).await
 }
 
-/// Waits until the barrier is open. Returns `None` if the deadline `deadline` passes first.
+/// Waits until the barrier is open. Returns `None` if `deadline` passes first.
 ///
 /// # Errors
 /// If the server rejects a request.
-pub async fn wait(client: &Client, path: &str, give_up: Option<Millis>) -> Result<Option<()>, ClientError> {
-    until_deleted(client, path, give_up).await
+pub async fn wait(client: &Client, path: &str, deadline: Option<Millis>) -> Result<Option<()>, ClientError> {
+    until_deleted(&waiting(client, deadline), path, deadline).await
 }
 
 /// Waits until the znode does not exist. Returns `None` if the deadline passes first.
 pub(super) async fn until_deleted(
     client: &Client,
     path: &str,
-    give_up: Option<Millis>,
+    deadline: Option<Millis>,
 ) -> Result<Option<()>, ClientError> {
     loop {
-        let happened = client.change_count();
+        let changes = client.change_count();
         if client.exists(path, true).await?.is_none() {
             return Ok(Some(()));
         }
-        if !client.wait_for_change_until(happened, give_up).await {
+        if !client.wait_for_change_until(changes, deadline).await {
             return Ok(None);
         }
     }
@@ -98,10 +101,10 @@ impl DoubleBarrier {
     }
 
     fn ready(&self) -> String {
-        format!("{}/{READY}", self.path)
+        child(&self.path, READY)
     }
 
-    /// Waits until all participants have arrived. If `give_up` passes first, withdraws and returns `None`.
+    /// Waits until all participants have arrived. If `deadline` passes first, withdraws and returns `None`.
     /// A participant that arrives while the others are inside is admitted too.
     ///
     /// # Errors
@@ -109,7 +112,16 @@ impl DoubleBarrier {
     ///
     /// # Cancel safety
     /// If the future is dropped, or after an error, the participant withdraws in the background.
-    pub async fn enter(&self, give_up: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
+    pub async fn enter(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
+        validate(&self.path)?;
+        self.waiting(deadline).arrive(deadline).await
+    }
+
+    fn waiting(&self, deadline: Option<Millis>) -> DoubleBarrier {
+        DoubleBarrier::new(&waiting(&self.client, deadline), &self.path, self.members, &self.owner)
+    }
+
+    async fn arrive(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let (client, ready) = (&self.client, self.ready());
         let events = client.events();
         // Returns the zxid of each creation of `ready` that was reported since the last call, or -1 if it is unknown.
@@ -124,11 +136,11 @@ impl DoubleBarrier {
         loop {
             // Set the watch first, because our arrival may complete the group.
             let opened = client.exists(&ready, true).await?.map(|stat| stat.czxid);
-            if let Some(place) = Ephemerals::announce(client, &arrival.path, self.owner.as_bytes()).await? {
+            if let Some(place) = Ephemerals::create_or_replace(client, &arrival.path, self.owner.as_bytes()).await? {
                 let arrived = *arrival.czxid.get_or_insert(place.token());
                 // A `ready` that was created before we arrived belongs to an earlier group.
                 let saw_ready = opened.into_iter().chain(creations()).any(|zxid| arrived < zxid);
-                match self.wait_for_group(place.session(), arrived, saw_ready, &creations, give_up).await? {
+                match self.wait_for_group(place.session(), arrived, saw_ready, &creations, deadline).await? {
                     WaitOutcome::Admitted => {
                         arrival.cleanup.disarm();
                         return Ok(Some(place));
@@ -159,11 +171,11 @@ impl DoubleBarrier {
         arrived: i64,
         mut saw_ready: bool,
         creations: impl Fn() -> Vec<i64>,
-        give_up: Option<Millis>,
+        deadline: Option<Millis>,
     ) -> Result<WaitOutcome, ClientError> {
         let (client, ready) = (&self.client, self.ready());
         while client.session() == Some(session) {
-            let happened = client.change_count();
+            let changes = client.change_count();
             // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.
             saw_ready |= !creations().is_empty();
             let opened = client.exists(&ready, true).await?;
@@ -178,7 +190,7 @@ impl DoubleBarrier {
                 client.remove(&ready).await?;
                 continue;
             }
-            let here = client.children(&self.path, false).await?.map_or(0, |children| children.len());
+            let here = self.children().await?.len();
             if here >= self.members as usize {
                 match client.create(&ready, &[], CreateMode::Persistent).await {
                     Ok((_, ours)) => {
@@ -194,15 +206,22 @@ impl DoubleBarrier {
                     }
                     Err(_) => {}
                 }
-            } else if !client.wait_for_change_until(happened, give_up).await {
+            } else if !client.wait_for_change_until(changes, deadline).await {
                 return Ok(WaitOutcome::TimedOut);
             }
         }
         Ok(WaitOutcome::SessionEnded)
     }
 
+    /// Lists the barrier's children, without the server's own znode at the root.
+    async fn children(&self) -> Result<Vec<String>, ClientError> {
+        let mut names = self.client.children(&self.path, false).await?.unwrap_or_default();
+        names.retain(|name| name != "zookeeper");
+        Ok(names)
+    }
+
     fn new_arrival(&self) -> Arrival {
-        let path = format!("{}/{}", self.path, uuid([self.client.random(), self.client.random()]));
+        let path = child(&self.path, &uuid([self.client.random(), self.client.random()]));
         Arrival { cleanup: Cleanup::remove_in_any_session(&self.client, &path), path, czxid: None }
     }
 
@@ -217,8 +236,8 @@ impl DoubleBarrier {
 
     /// Returns whether a participant is present that arrived before the transaction `czxid`.
     async fn is_occupied(&self, czxid: i64) -> Result<bool, ClientError> {
-        for name in self.client.children(&self.path, false).await?.unwrap_or_default() {
-            let member = self.client.exists(&format!("{}/{name}", self.path), false).await?;
+        for name in self.children().await? {
+            let member = self.client.exists(&child(&self.path, &name), false).await?;
             if name != READY && member.is_some_and(|member| member.czxid < czxid) {
                 return Ok(true);
             }
@@ -231,11 +250,15 @@ impl DoubleBarrier {
     /// # Errors
     /// If the server rejects a request.
     pub async fn leave(&self, place: &Ephemerals) -> Result<(), ClientError> {
+        self.waiting(None).depart(place).await
+    }
+
+    async fn depart(&self, place: &Ephemerals) -> Result<(), ClientError> {
         let client = &self.client;
         // Fix the group at the first read. Later arrivals belong to the next group and wait for us.
         let mut group: Option<Vec<String>> = None;
         loop {
-            let mut names = client.children(&self.path, false).await?.unwrap_or_default();
+            let mut names = self.children().await?;
             names.retain(|name| name != READY && group.as_ref().is_none_or(|group| group.contains(name)));
             names.sort_unstable();
             group.get_or_insert_with(|| names.clone());
@@ -257,7 +280,7 @@ impl DoubleBarrier {
                 }
                 (None, [lowest, ..]) => lowest,
             };
-            until_deleted(client, &format!("{}/{other}", self.path), None).await?;
+            until_deleted(client, &child(&self.path, other), None).await?;
         }
     }
 }

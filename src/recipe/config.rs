@@ -13,6 +13,8 @@ use client::znodes::{CreateMode, MultiError, Znode};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
+use crate::cache::{ROUNDS_MAX, Snapshot};
+use crate::paths::{child, or_root, validate};
 use crate::view::{Depth, View};
 
 /// How often a read or a write is attempted while other clients change the same settings.
@@ -56,18 +58,33 @@ pub fn text<'a>(key: &str, value: &'a [u8]) -> Result<&'a str, String> {
 /// # Errors
 /// If the server rejects a request, or if the settings change during each of [`ATTEMPTS_MAX`] reads.
 pub async fn read_raw(client: &Client, root: &str, watch: bool) -> Result<RawSettings, ClientError> {
+    let root = or_root(root);
+    validate(root)?;
     client.sync(root).await?;
     let mut view = View::read(client, root, Depth::All, watch).await?;
     for _ in 0..ATTEMPTS_MAX {
         // If two reads are identical, the tree was in that state when the first one ended.
         let again = View::read(client, root, Depth::All, watch).await?;
-        if again.changes(&view).is_empty() {
+        if again.diff(&view).is_empty() {
             return Ok(settings(&again));
         }
         view = again;
     }
-    let problem = format!("the settings changed during each of {ATTEMPTS_MAX} reads");
-    Err(ClientError::invalid_data(root, format!("{problem}; move znodes that change constantly to another path")))
+    Err(unstable(root, ATTEMPTS_MAX))
+}
+
+/// Returns the settings in a snapshot of a [`Cache`](crate::Cache) with [`Depth::All`].
+///
+/// # Errors
+/// If a setting may not be read, or the snapshot is not consistent. The cache reports a change when it is again.
+pub fn from_snapshot(snapshot: &Snapshot) -> Result<RawSettings, ClientError> {
+    snapshot.check_access()?;
+    if snapshot.is_consistent() { Ok(settings(snapshot.view())) } else { Err(unstable(snapshot.path(), ROUNDS_MAX)) }
+}
+
+fn unstable(root: &str, reads: usize) -> ClientError {
+    let problem = format!("the settings changed during each of {reads} reads");
+    ClientError::invalid_data(root, format!("{problem}; move znodes that change constantly to another path"))
 }
 
 fn settings(view: &View) -> RawSettings {
@@ -101,6 +118,8 @@ pub async fn write(
     wanted: &[(String, String)],
     unwanted: &[String],
 ) -> Result<(), ClientError> {
+    let root = or_root(root);
+    validate(root)?;
     for _ in 0..ATTEMPTS_MAX {
         client.sync(root).await?;
         let view = View::read(client, root, Depth::All, false).await?;
@@ -186,7 +205,7 @@ impl<'a> Plan<'a> {
     }
 
     fn put(&mut self, below: &str, data: &'a [u8]) {
-        let path = format!("{}/{below}", self.root);
+        let path = child(self.root, below);
         let stat = Stat { version: ANY_VERSION, ..Stat::default() };
         self.ops.push(match self.view.0.insert(below.to_owned(), Znode { data: data.to_vec(), stat }) {
             Some(_) => {
@@ -199,7 +218,7 @@ impl<'a> Plan<'a> {
     /// Deletes a znode, unless another client has given it a value since it was read.
     fn delete(&mut self, below: &str) {
         let Some(node) = self.view.0.remove(below) else { return };
-        let path = format!("{}/{below}", self.root);
+        let path = child(self.root, below);
         self.ops.push(MultiOp::Delete(DeleteRequest { path: Some(path.into()), version: node.stat.version }));
     }
 }

@@ -1,14 +1,20 @@
-//! Lists the holders and waiters of a lock, or the candidates of an election, regardless of which library they use.
+//! Leader election, and the list of the candidates of an election or the holders and waiters of a lock, regardless of
+//! which library they use.
 //!
-//! To run for election, take a [`Lock`](super::lock::Lock) with [`Mode::Leader`](super::lock::Mode::Leader).
+//! [`Election`] runs for election until it is dropped. For a single term, take a [`Lock`](super::lock::Lock) with
+//! [`Mode::Leader`](super::lock::Mode::Leader).
+
+mod candidate;
 
 use std::collections::HashSet;
 
 use client::error::ClientError;
 use client::handle::Client;
+use client::znodes::Znode;
 
 use crate::lock::Contender;
 use crate::view::{Depth, View};
+pub use candidate::{Election, Leadership};
 
 /// A client that holds a lock or waits for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +50,20 @@ pub async fn candidates(client: &Client, path: &str) -> Result<Vec<String>, Clie
     Ok(participants(client, path).await?.into_iter().map(|candidate| candidate.owner).collect())
 }
 
+impl Participant {
+    fn of(Znode { data, stat }: &Znode, is_holder: bool, is_shared: bool) -> Participant {
+        let owner = String::from_utf8_lossy(data).into_owned();
+        Participant {
+            owner,
+            is_holder,
+            is_shared,
+            session: stat.ephemeral_owner,
+            token: stat.czxid,
+            joined_ms: stat.ctime,
+        }
+    }
+}
+
 fn in_order(view: &View) -> Vec<Participant> {
     let mut contenders: Vec<_> = view.0.iter().filter_map(|(name, node)| Some((Contender::of(name)?, node))).collect();
     contenders.sort_unstable_by_key(|(contender, _)| *contender);
@@ -51,14 +71,10 @@ fn in_order(view: &View) -> Vec<Participant> {
     let mut transactions = HashSet::new();
     contenders.retain(|(_, node)| transactions.insert(node.stat.czxid));
     let holders = contenders.iter().take_while(|(contender, _)| contender.is_reader()).count().max(1);
-    let participants = contenders.into_iter().enumerate().map(|(position, (contender, node))| Participant {
-        owner: String::from_utf8_lossy(&node.data).into_owned(),
-        is_holder: position < holders,
-        is_shared: contender.is_reader(),
-        session: node.stat.ephemeral_owner,
-        token: node.stat.czxid,
-        joined_ms: node.stat.ctime,
-    });
+    let participants = contenders
+        .into_iter()
+        .enumerate()
+        .map(|(position, (contender, node))| Participant::of(node, position < holders, contender.is_reader()));
     participants.collect()
 }
 
@@ -67,7 +83,6 @@ mod tests {
     use proto::record::Stat;
 
     use super::*;
-    use client::znodes::Znode;
 
     #[test]
     fn a_candidate_counts_once() {

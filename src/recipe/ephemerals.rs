@@ -1,11 +1,12 @@
 //! Ephemeral znodes that a recipe creates exactly once, tracks and deletes.
 //!
-//! They are created by [`queue`](Ephemerals::queue), [`announce`](Ephemerals::announce) or
+//! They are created by [`queue`](Ephemerals::queue), [`create_or_replace`](Ephemerals::create_or_replace) or
 //! [`claim`](Ephemerals::claim), and deleted by [`Ephemerals::remove`] or when the session ends.
 //!
 //! Invariant: if the reply to a create is lost, the client syncs and checks whether the znode exists before it retries.
 //! It therefore never leaks a znode or waits for one of its own.
 
+use client::RetryPolicy;
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
@@ -13,6 +14,9 @@ use client::znodes::{CreateMode, MultiError, OpOutcome, delete, parent};
 use futures_lite::future;
 use proto::record::Stat;
 use tree::code::Code;
+
+use crate::paths::{child, or_root, validate};
+use crate::recovery::recovering;
 
 /// The number of digits appended to the name of a sequential znode.
 pub const DIGITS: usize = 10;
@@ -102,9 +106,11 @@ impl Ephemerals {
         endings: &[&str],
         data: &[u8],
     ) -> Result<Option<Ephemerals>, ClientError> {
+        let dir = or_root(dir);
+        validate(dir)?;
         let session = client.connected().await?;
         let id = Id::new(client);
-        let prefixes: Vec<String> = endings.iter().map(|ending| format!("{dir}/{}", id.prefix(ending))).collect();
+        let prefixes: Vec<String> = endings.iter().map(|ending| child(dir, &id.prefix(ending))).collect();
         let none = Ephemerals { client: client.for_background(), paths: Vec::new(), czxid: 0, session };
         let task = Box::pin(none.remove_found(dir.to_owned(), prefixes.clone()));
         let cleanup = Cleanup { client: client.clone(), task: Some(task) };
@@ -150,12 +156,17 @@ impl Ephemerals {
         Ok(None)
     }
 
-    /// Creates the znode `path`, replacing one that belongs to another session. Returns `None` if the session ends
-    /// first.
+    /// Creates the znode `path`, replacing one that has other data or belongs to another session. Returns `None` if
+    /// the session ends first.
     ///
     /// # Errors
     /// If the server rejects a request.
-    pub async fn announce(client: &Client, path: &str, data: &[u8]) -> Result<Option<Ephemerals>, ClientError> {
+    pub async fn create_or_replace(
+        client: &Client,
+        path: &str,
+        data: &[u8],
+    ) -> Result<Option<Ephemerals>, ClientError> {
+        validate(path)?;
         let session = client.connected().await?;
         let mut before: Option<Stat> = None;
         while client.connected().await? == session {
@@ -176,7 +187,9 @@ impl Ephemerals {
                 Err(_) => {
                     client.sync(path).await?;
                     before = client.exists(path, false).await?;
-                    if let Some(stat) = before.filter(|stat| stat.ephemeral_owner == session) {
+                    if let Some(stat) = before.filter(|stat| stat.ephemeral_owner == session)
+                        && client.get(path, false).await?.is_some_and(|znode| znode.data == data)
+                    {
                         let paths = vec![path.to_owned()];
                         return Ok(Some(Ephemerals { client: client.clone(), paths, czxid: stat.czxid, session }));
                     }
@@ -191,6 +204,7 @@ impl Ephemerals {
     /// # Errors
     /// If the server rejects a request.
     pub async fn claim(client: &Client, path: &str, owner: &str) -> Result<Option<Ephemerals>, ClientError> {
+        validate(path)?;
         let session = client.connected().await?;
         // The UUID identifies our znode after a lost reply.
         let data = format!("{owner} {}", uuid([client.random(), client.random()]));
@@ -270,38 +284,61 @@ impl Ephemerals {
         Cleanup { client: self.client.clone(), task: Some(Box::pin(async move { znodes.delete().await })) }
     }
 
-    /// Deletes the znodes, unless they have already been deleted with their session.
+    /// Deletes the znodes, unless they have already been deleted with their session. If the server rejects that, it is
+    /// retried in the background.
     ///
     /// # Cancel safety
     /// If the future is dropped after its first poll, the znodes are deleted in the background.
     pub async fn remove(&self) {
         let cleanup = self.remove_on_drop();
-        self.for_background().delete().await;
-        cleanup.disarm();
+        if !matches!(self.during_session(self.for_background().try_delete()).await, Some(Err(_))) {
+            cleanup.disarm();
+        }
+    }
+
+    /// Deletes the znode at `path` if the current session has created it with `data`, even if the reply was lost.
+    pub(super) async fn remove_if_owned(client: Client, path: String, data: Vec<u8>) {
+        let Some(session) = client.session() else { return };
+        let own = Ephemerals { client, paths: vec![path], czxid: 0, session };
+        let remove = || async {
+            own.client.sync(&own.paths[0]).await?;
+            match own.client.get(&own.paths[0], false).await? {
+                Some(znode) if znode.stat.ephemeral_owner == session && znode.data == data => own.try_delete().await,
+                _ => Ok(()),
+            }
+        };
+        own.clean_up(remove).await;
     }
 
     /// Deletes the znodes that a create with an unknown outcome has left.
     async fn remove_found(self, dir: String, prefixes: Vec<String>) {
-        if let Some(Ok(paths)) = self.during_session(find(&self.client, &dir, &prefixes)).await {
+        if let Some(paths) = self.clean_up(|| find(&self.client, &dir, &prefixes)).await {
             Ephemerals { paths, ..self }.delete().await;
         }
     }
 
     async fn delete(&self) {
-        if self.paths.is_empty() {
-            return;
-        }
+        self.clean_up(|| self.try_delete()).await;
+    }
+
+    /// Repeats `step` after transient errors for as long as the session lasts, whatever the user's retry policy is, because
+    /// a forgotten znode blocks other clients. After any other error, the znodes stay until the session ends.
+    async fn clean_up<T, F: Future<Output = Result<T, ClientError>>>(&self, step: impl FnMut() -> F) -> Option<T> {
+        let client = self.client.with_retry_policy(RetryPolicy::default());
+        self.during_session(recovering(&client, step)).await?.ok()
+    }
+
+    async fn try_delete(&self) -> Result<(), ClientError> {
+        let Some(first) = self.paths.first() else { return Ok(()) };
         // After the session, a znode of the same name belongs to another client.
         let client = self.client.bound_to(self.session);
-        let removed = async {
-            if client.multi(self.paths.iter().map(|path| delete(path.as_str())).collect()).await.is_err() {
-                for path in &self.paths {
-                    // If the delete is rejected, the znode stays until the session ends.
-                    let _ = client.remove(path).await;
-                }
+        if client.multi(self.paths.iter().map(|path| delete(path.as_str())).collect()).await.is_err() {
+            for path in &self.paths {
+                client.remove(path).await?;
             }
-        };
-        self.during_session(removed).await;
+        }
+        tracing::debug!(path = first, "deleted the ephemeral znode");
+        Ok(())
     }
 }
 
@@ -309,7 +346,7 @@ impl Ephemerals {
 async fn find(client: &Client, dir: &str, prefixes: &[String]) -> Result<Vec<String>, ClientError> {
     client.sync(dir).await?;
     let children = client.children(dir, false).await?.unwrap_or_default();
-    let paths = children.into_iter().map(|name| format!("{dir}/{name}"));
+    let paths = children.into_iter().map(|name| child(dir, &name));
     let mut ours: Vec<String> =
         paths.filter(|path| prefixes.iter().any(|prefix| path.starts_with(prefix.as_str()))).collect();
     ours.sort_by_key(|path| sequence_number(path));

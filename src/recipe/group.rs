@@ -11,6 +11,8 @@ use client::znodes::Znode;
 
 use crate::barrier::until_deleted;
 use crate::ephemerals::{Ephemerals, uuid};
+use crate::paths::child;
+use crate::recovery::recovering;
 use crate::view::{Depth, View};
 
 /// The suffix after the id in the znode names of kazoo's Party.
@@ -70,33 +72,37 @@ pub async fn read(client: &Client, path: &str, watch: bool) -> Result<View, Clie
 /// Returns the path and the data of a member's znode.
 pub fn member_znode(client: &Client, group: &str, member: &Member, layout: Layout) -> (String, Vec<u8>) {
     match layout {
-        Layout::Curator => (format!("{group}/{}", member.name), member.data.clone()),
+        Layout::Curator => (child(group, &member.name), member.data.clone()),
         Layout::Kazoo => {
             let id = uuid([client.random(), client.random()]).replace('-', "");
-            (format!("{group}/{id}{PARTY}"), member.name.clone().into_bytes())
+            (child(group, &format!("{id}{PARTY}")), member.name.clone().into_bytes())
         }
     }
 }
 
 /// Keeps an ephemeral znode in place for as long as the future is polled. The znode is created again if it is deleted
-/// or its session ends. `on_there` is called after each creation.
+/// or its session ends. `on_created` is called after each creation.
 ///
 /// # Errors
-/// If the server rejects a request.
+/// If the server rejects a request, the client is closed, or its retry policy gives up.
 ///
 /// # Cancel safety
-/// If the future is dropped, the znode remains until the session ends.
+/// If the future is dropped, the znode remains until the session ends. A [`Registration`](crate::Registration) deletes it.
 pub async fn keep_registered(
     client: &Client,
     path: &str,
     data: &[u8],
-    mut on_there: impl FnMut(&Ephemerals),
+    mut on_created: impl FnMut(&Ephemerals),
 ) -> Result<Infallible, ClientError> {
+    let client = &client.retrying();
     loop {
-        let Some(place) = Ephemerals::announce(client, path, data).await? else { continue };
-        on_there(&place);
+        let Some(place) = recovering(client, || Ephemerals::create_or_replace(client, path, data)).await? else {
+            continue;
+        };
+        on_created(&place);
         // Membership excludes no other client, so it needs no lease.
-        place.during_session(until_deleted(client, path, None)).await.transpose()?;
+        place.during_session(recovering(client, || until_deleted(client, path, None))).await.transpose()?;
+        tracing::debug!(path, "the znode or its session is gone; registering again");
     }
 }
 

@@ -13,7 +13,9 @@ use client::error::ClientError;
 use client::znodes::parent;
 use futures_lite::future;
 
+use crate::background::closed;
 use crate::ephemerals::Ephemerals;
+use crate::paths::or_root;
 
 /// A held lock or semaphore lease. Dropping it releases the lock in the background.
 ///
@@ -37,8 +39,11 @@ impl LockGuard {
         let background = znodes.for_background();
         znodes.client().spawn(async move {
             // Znodes that cannot be checked are treated as lost.
-            future::or(closed(&is_wanted), async { drop(background.in_danger(0).await) }).await;
+            future::or(closed(&is_wanted), async { drop(background.until_at_risk(0).await) }).await;
             drop(is_held);
+            if !is_wanted.is_closed() {
+                tracing::warn!(path = background.paths()[0], token = background.token(), "lost the lock");
+            }
             closed(&is_wanted).await;
             background.remove().await;
             drop(is_present);
@@ -92,10 +97,12 @@ impl LockGuard {
         let was_held = self.is_held();
         self.wanted.close();
         closed(&self.present).await;
-        if was_held { Ok(()) } else { Err(ClientError::LockLost { path: parent(self.znode()).into() }) }
+        if was_held { Ok(()) } else { Err(ClientError::LockLost { path: or_root(parent(self.znode())).into() }) }
     }
-}
 
-async fn closed(channel: &Receiver<Infallible>) {
-    let Err(_) = channel.recv().await;
+    /// Gives up the lock although the guard is still shared.
+    pub(super) fn revoke(&self) {
+        self.held.close();
+        self.wanted.close();
+    }
 }

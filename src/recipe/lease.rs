@@ -61,7 +61,7 @@ impl Ephemerals {
     ///
     /// # Errors
     /// When the ACL does not allow reading the nodes.
-    pub async fn in_danger(&self, notice_ms: i64) -> Result<(), ClientError> {
+    pub async fn until_at_risk(&self, notice_ms: i64) -> Result<(), ClientError> {
         let client = self.client();
         let expiring = async {
             loop {
@@ -75,11 +75,11 @@ impl Ephemerals {
         };
         let deleted = async {
             loop {
-                let happened = client.change_count();
+                let changes = client.change_count();
                 if matches!(client.state(), State::Connected { .. }) && !self.exist(true).await? {
                     return Ok(());
                 }
-                client.wait_for_change(happened).await;
+                client.wait_for_change(changes).await;
             }
         };
         let renewing = async {

@@ -1,7 +1,8 @@
 //! Coordination recipes built on znodes. They use the layouts of Curator and kazoo, so that they interoperate with
 //! both.
 //!
-//! A recipe runs on a [`client::Client`], and fails with a [`client::ClientError`]. Start with [`Lock`] or [`Semaphore`]:
+//! A recipe runs on a [`client::Client`], and fails with a [`client::ClientError`]. [`Cache`], [`Election`] and
+//! [`Registration`] run in the background, and recover from outages by themselves. This example uses a [`Lock`]:
 //!
 //! ```no_run
 #![doc = include_str!("../../docs/examples/lock.rs")]
@@ -11,7 +12,9 @@
 // which a process takes part in a recipe.
 
 mod aliases;
+mod background;
 pub mod barrier;
+pub mod cache;
 pub mod config;
 pub mod counter;
 pub mod election;
@@ -22,7 +25,10 @@ pub mod instance;
 mod lease;
 pub mod lock;
 pub mod once;
+mod paths;
 pub mod queue;
+mod recovery;
+mod registration;
 pub mod semaphore;
 pub mod sequence;
 pub mod services;
@@ -30,7 +36,12 @@ pub mod stripes;
 pub mod topic;
 pub mod view;
 
+pub use cache::Cache;
 pub use client;
+pub use election::Election;
 pub use guard::LockGuard;
 pub use lock::{Lock, Mode};
+pub use registration::Registration;
 pub use semaphore::Semaphore;
+/// The crate of [`Instance::payload`](instance::Instance::payload).
+pub use serde_json;

@@ -19,6 +19,8 @@ use ids::Millis;
 
 use crate::ephemerals::{DIGITS, Ephemerals, sequence_number};
 use crate::guard::LockGuard;
+use crate::paths::{child, validate};
+use crate::recovery::{recovering, waiting};
 
 /// The interval between deadlock checks, in ms.
 const DEADLOCK_CHECK_MS: i64 = 10_000;
@@ -113,32 +115,34 @@ impl Lock {
     /// Waits for the lock.
     ///
     /// # Errors
-    /// If the server rejects a request, or no server responds.
+    /// If the server rejects a request, or the retry policy gives up.
     ///
     /// # Cancel safety
     /// If the future is dropped or fails, its znodes are deleted in the background.
     pub async fn lock(&self) -> Result<LockGuard, ClientError> {
-        Ok(LockGuard::new(self.acquire(None).await?.expect("there is no deadline")))
+        Ok(LockGuard::new(recovering(&self.client, || self.acquire(None)).await?.expect("there is no deadline")))
     }
 
     /// Like [`lock`](Lock::lock), but returns `None` if another client still holds the lock after `timeout`. With a zero
     /// timeout, it takes the lock only if it is free.
     ///
     /// # Errors
-    /// The same as [`lock`](Lock::lock).
+    /// The same as [`lock`](Lock::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<LockGuard>, ClientError> {
         Ok(self.acquire(Some(self.client.deadline(timeout))).await?.map(LockGuard::new))
     }
 
     /// Like [`try_lock_for`](Lock::try_lock_for), for a caller that renews the lease and deletes the znodes itself. Use
-    /// the lock only while [`Ephemerals::in_danger`] is pending, because that future renews the lease.
+    /// the lock only while [`Ephemerals::until_at_risk`] is pending, because that future renews the lease.
     ///
     /// # Errors
-    /// The same as [`lock`](Lock::lock).
+    /// The same as [`lock`](Lock::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn acquire(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
-        self.client.prepare_lease();
+        validate(&self.dir)?;
+        let client = waiting(&self.client, deadline);
+        client.prepare_lease();
         loop {
-            let Some(place) = Ephemerals::queue(&self.client, &self.dir, self.endings, &self.owner).await? else {
+            let Some(place) = Ephemerals::queue(&client, &self.dir, self.endings, &self.owner).await? else {
                 continue;
             };
             let cleanup = place.remove_on_drop();
@@ -146,6 +150,7 @@ impl Lock {
             let is_held = outcome == WaitOutcome::First && place.confirm().await?;
             cleanup.disarm();
             if is_held {
+                tracing::debug!(path = self.dir, token = place.token(), "acquired the lock");
                 return Ok(Some(place));
             }
             place.remove().await;
@@ -157,11 +162,12 @@ impl Lock {
 
     /// Waits until no earlier contender blocks us.
     async fn wait_turn(&self, place: &Ephemerals, deadline: Option<Millis>) -> Result<WaitOutcome, ClientError> {
-        let client = &self.client;
+        let client = place.client();
+        let name_start = self.dir.trim_end_matches('/').len() + 1;
         loop {
-            let happened = client.change_count();
+            let changes = client.change_count();
             let children = client.children(&self.dir, false).await?.unwrap_or_default();
-            let is_there = |path: &String| children.iter().any(|name| path[self.dir.len() + 1..] == *name);
+            let is_there = |path: &String| children.iter().any(|name| path[name_start..] == *name);
             if !place.paths().iter().all(is_there)
                 || client.session() != Some(place.session())
                 || is_deadlocked(&children, place.name())
@@ -172,11 +178,9 @@ impl Lock {
             if deadline.is_some_and(|deadline| client.now() >= deadline) {
                 return Ok(WaitOutcome::TimedOut);
             }
-            if client.get(&format!("{}/{before}", self.dir), true).await?.is_some() {
+            if client.get(&child(&self.dir, before), true).await?.is_some() {
                 let look = client.now().plus(DEADLOCK_CHECK_MS);
-                client
-                    .wait_for_change_until(happened, Some(deadline.map_or(look, |deadline| deadline.min(look))))
-                    .await;
+                client.wait_for_change_until(changes, Some(deadline.map_or(look, |deadline| deadline.min(look)))).await;
             }
         }
     }

@@ -13,6 +13,7 @@ use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
 use proto::record::MultiOp;
 
 use crate::ephemerals::uuid;
+use crate::paths::{child, or_root, validate};
 
 /// Applies transactions exactly once.
 pub struct ExactlyOnce {
@@ -65,7 +66,8 @@ impl ExactlyOnce {
     /// # Errors
     /// See [`OnceError`].
     pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<OpOutcome>>, OnceError> {
-        let marker = format!("{}/_c_{}", self.dir, uuid([self.client.random(), self.client.random()]));
+        validate(or_root(&self.dir))?;
+        let marker = child(&self.dir, &format!("_c_{}", uuid([self.client.random(), self.client.random()])));
         let mut session = self.client.connected().await?;
         loop {
             let last = self.marker.take_if(|(_, of)| *of == session);
@@ -89,6 +91,7 @@ impl ExactlyOnce {
                 }
                 Err(MultiError::SessionLost) => session = self.client.connected().await?,
                 Err(MultiError::ConnectionLoss) => {
+                    tracing::debug!(path = self.dir, "the reply to a write was lost; checking whether it was applied");
                     let was_done = self.marker_exists(&marker).await?;
                     if self.client.session() != Some(session) {
                         return Err(ClientError::ConnectionLoss.into());

@@ -20,6 +20,8 @@ use tree::code::Code;
 
 use crate::ephemerals::{Ephemerals, sequence_number};
 use crate::once::{ExactlyOnce, OnceError};
+use crate::paths::{child, or_root};
+use crate::recovery::waiting;
 use crate::sequence::catch_up;
 use index::EntryIndex;
 
@@ -81,20 +83,20 @@ impl Queue {
     pub fn new(client: &Client, path: &str, owner: &str) -> Queue {
         Queue {
             client: client.clone(),
-            path: path.to_owned(),
+            path: or_root(path).to_owned(),
             once: ExactlyOnce::new(client, path),
             owner: owner.to_owned(),
-            index: EntryIndex::new(client, format!("{path}/entries")),
+            index: EntryIndex::new(client, child(path, "entries")),
             until_length_check: 0,
         }
     }
 
     fn entries(&self) -> String {
-        format!("{}/entries", self.path)
+        child(&self.path, "entries")
     }
 
     fn taken(&self) -> String {
-        format!("{}/taken", self.path)
+        child(&self.path, "taken")
     }
 
     /// Pushes the items atomically and exactly once.
@@ -151,19 +153,34 @@ impl Queue {
         Ok(entries)
     }
 
-    /// Waits for an item and claims it. Returns `None` if the deadline `give_up` passes first.
+    /// Waits for an item and claims it. Returns `None` if `deadline` passes first.
     ///
     /// The first call lists the queue, and sets a watch on it that lasts as long as this handle. Use one handle for
     /// many items, because later calls do not depend on the length of the queue.
     ///
     /// # Errors
     /// If the server rejects a request.
-    pub async fn take(&mut self, give_up: Option<Millis>) -> Result<Option<Item>, ClientError> {
+    pub async fn take(&mut self, deadline: Option<Millis>) -> Result<Option<Item>, ClientError> {
         self.client.prepare_lease();
+        let client = waiting(&self.client, deadline);
+        loop {
+            match self.wait_for_item(&client, deadline).await {
+                Err(ClientError::Unreachable { .. }) if deadline.is_none() => drop(client.connected().await?),
+                taken => return taken,
+            }
+        }
+    }
+
+    /// Waits for an item. It is claimed through `claimant`, so that an outage does not leave a forgotten claim.
+    async fn wait_for_item(
+        &mut self,
+        claimant: &Client,
+        deadline: Option<Millis>,
+    ) -> Result<Option<Item>, ClientError> {
         let mut is_last_try = false;
         loop {
-            let happened = self.client.change_count();
-            let Some(taken) = self.client.children(&self.taken(), true).await? else {
+            let changes = self.client.change_count();
+            let Some(taken) = claimant.children(&self.taken(), true).await? else {
                 // A child watch cannot be set on a missing znode.
                 self.ensure().await?;
                 continue;
@@ -172,13 +189,13 @@ impl Queue {
             let mut previous = None;
             while let Some(entry) = self.index.next(previous.as_ref()).await? {
                 if !taken.contains(&entry.name)
-                    && let Some(item) = self.try_take(&entry).await?
+                    && let Some(item) = self.try_take(claimant, &entry).await?
                 {
                     return Ok(Some(item));
                 }
                 previous = Some(entry);
             }
-            if !self.client.wait_for_change_until(happened, give_up).await {
+            if !self.client.wait_for_change_until(changes, deadline).await {
                 if mem::replace(&mut is_last_try, true) {
                     return Ok(None);
                 }
@@ -189,11 +206,11 @@ impl Queue {
     }
 
     /// Tries to claim an entry. Returns `None` if another consumer was first.
-    async fn try_take(&mut self, wanted: &Entry) -> Result<Option<Item>, ClientError> {
+    async fn try_take(&mut self, claimant: &Client, wanted: &Entry) -> Result<Option<Item>, ClientError> {
         let name = &wanted.name;
         let (entry, path) = (format!("{}/{name}", self.entries()), format!("{}/{name}", self.taken()));
-        let Some(taken) = Ephemerals::claim(&self.client, &path, &self.owner).await? else { return Ok(None) };
-        match self.client.get(&entry, false).await? {
+        let Some(taken) = Ephemerals::claim(claimant, &path, &self.owner).await? else { return Ok(None) };
+        match claimant.get(&entry, false).await? {
             Some(node) => {
                 let is_ours = taken.confirm().await?;
                 Ok(is_ours.then(|| Item { client: self.client.clone(), entry, data: node.data, taken }))

@@ -20,6 +20,8 @@ use tree::code::Code;
 use crate::ephemerals::Ephemerals;
 use crate::guard::LockGuard;
 use crate::lock::{Lock, Mode};
+use crate::paths::{child, or_root, validate};
+use crate::recovery::{recovering, waiting};
 
 /// The library whose znode layout the semaphore uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,24 +52,24 @@ pub struct Semaphore {
 impl Semaphore {
     /// Creates a handle for a semaphore with `leases` leases below `path`.
     pub fn new(client: &Client, path: &str, leases: u32, layout: Layout, owner: &str) -> Semaphore {
-        Semaphore { client: client.clone(), path: path.to_owned(), leases, layout, owner: owner.to_owned() }
+        Semaphore { client: client.clone(), path: or_root(path).to_owned(), leases, layout, owner: owner.to_owned() }
     }
 
     /// Waits for a lease.
     ///
     /// # Errors
-    /// If the server rejects a request, no server responds, or the semaphore has a different number of leases.
+    /// If the server rejects a request, the retry policy gives up, or the semaphore has a different number of leases.
     ///
     /// # Cancel safety
     /// If the future is dropped or fails, its znodes are deleted in the background.
     pub async fn lock(&self) -> Result<LockGuard, ClientError> {
-        Ok(LockGuard::new(self.acquire(None).await?.expect("there is no deadline")))
+        Ok(LockGuard::new(recovering(&self.client, || self.acquire(None)).await?.expect("there is no deadline")))
     }
 
     /// Like [`lock`](Semaphore::lock), but returns `None` if all leases are still taken after `timeout`.
     ///
     /// # Errors
-    /// The same as [`lock`](Semaphore::lock).
+    /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<LockGuard>, ClientError> {
         Ok(self.acquire(Some(self.client.deadline(timeout))).await?.map(LockGuard::new))
     }
@@ -76,10 +78,19 @@ impl Semaphore {
     /// [`Lock::acquire`].
     ///
     /// # Errors
-    /// The same as [`lock`](Semaphore::lock).
+    /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn acquire(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
+        validate(&self.path)?;
+        Box::pin(Semaphore { client: waiting(&self.client, deadline), ..self.clone() }.take_lease(deadline)).await
+    }
+
+    async fn take_lease(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let (lock, leases, ending) = match self.layout {
-            Layout::Curator => (format!("{}/locks", self.path), format!("{}/leases", self.path), "-lease-"),
+            Layout::Curator => (child(&self.path, "locks"), child(&self.path, "leases"), "-lease-"),
+            Layout::Kazoo if self.path == "/" => {
+                let problem = "kazoo's layout needs a lock next to the semaphore; use a path below the root";
+                return Err(ClientError::invalid_data(&self.path, problem));
+            }
             Layout::Kazoo => {
                 self.check_lease_count().await?;
                 (format!("{}-__lock__", self.path), self.path.clone(), "")
@@ -119,7 +130,7 @@ impl Semaphore {
     ) -> Result<LeaseOutcome, ClientError> {
         let client = &self.client;
         while client.session() == Some(held.session()) {
-            let happened = client.change_count();
+            let changes = client.change_count();
             let taken = client.children(dir, true).await?.map_or(0, |children| children.len());
             if taken < self.leases as usize {
                 if let Some(lease) = Ephemerals::queue(client, dir, &[ending], self.owner.as_bytes()).await? {
@@ -129,7 +140,7 @@ impl Semaphore {
                     // The lock ended with its session while we counted, so another client may have taken the free lease.
                     lease.remove().await;
                 }
-            } else if !client.wait_for_change_until(happened, deadline).await {
+            } else if !client.wait_for_change_until(changes, deadline).await {
                 return Ok(LeaseOutcome::TimedOut);
             }
         }

@@ -7,7 +7,10 @@ use client::error::ClientError;
 use client::handle::Client;
 use tree::code::Code;
 
+use crate::cache::Snapshot;
 use crate::instance::Instance;
+use crate::paths::{child, validate};
+use crate::registration::Registration;
 use crate::view::{Depth, View};
 
 /// How often [`next_turn`] tries to write while other clients keep writing first.
@@ -32,6 +35,21 @@ pub async fn list(client: &Client, path: &str, watch: bool) -> Result<ServiceLis
     Ok(ServiceListing::of(&View::read(client, path, Depth::One, watch).await?))
 }
 
+/// Registers `instance` below the znode `service`, under its id, until the result is dropped.
+///
+/// # Errors
+/// If the id is not a znode name, and as for [`Registration::start`].
+pub async fn register(client: &Client, service: &str, instance: &Instance) -> Result<Registration, ClientError> {
+    validate(service)?;
+    if instance.id.contains('/') {
+        return Err(ClientError::invalid_data(
+            service,
+            format!("remove the slash from the instance id {:?}", instance.id),
+        ));
+    }
+    Registration::start(client, &child(service, &instance.id), &instance.to_json()).await
+}
+
 /// Returns the next turn of a rotation that all clients of a service share. The turn is the version of the service's
 /// znode, whose data is written again unchanged.
 ///
@@ -53,6 +71,14 @@ pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientErro
 }
 
 impl ServiceListing {
+    /// Decodes a snapshot of a [`Cache`](crate::Cache) with [`Depth::One`].
+    ///
+    /// # Errors
+    /// If an instance may not be read.
+    pub fn from_snapshot(snapshot: &Snapshot) -> Result<ServiceListing, ClientError> {
+        snapshot.check_access().map(|()| ServiceListing::of(snapshot.view()))
+    }
+
     fn of(view: &View) -> ServiceListing {
         let mut known = ServiceListing::default();
         for (name, node) in &view.0 {

@@ -9,19 +9,32 @@ use client::handle::Client;
 use client::znodes::{CreateMode, parent};
 use tree::code::Code;
 
+use crate::paths::child;
+
 /// The maximum number of locks under one parent.
 pub const STRIPES_MAX: i64 = 100_000;
 
 /// Returns the path of the lock for `key`, which is one of `count` locks below `root`.
 ///
 /// # Errors
-/// If `root` has a different number of locks, or the server rejects a request.
+/// If `count` is 0, `root` has a different number of locks, or the server rejects a request.
 pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Result<String, ClientError> {
+    if count == 0 {
+        return Err(ClientError::invalid_data(root, "cannot have 0 stripes; use at least 1"));
+    }
     let wanted = count.to_string();
     loop {
         match client.get(root, false).await? {
             Some(node) if node.data == wanted.as_bytes() => {
-                return Ok(format!("{root}/{}", crc32fast::hash(key.as_bytes()) % count));
+                return Ok(child(root, &(crc32fast::hash(key.as_bytes()) % count).to_string()));
+            }
+            // A chroot usually exists before its first use.
+            Some(node) if root == "/" && node.data.is_empty() => {
+                if let Err(Failure::Code(code)) = client.set(root, wanted.as_bytes(), node.stat.version).await
+                    && code != Code::BadVersion.to_i32()
+                {
+                    return Err(ClientError::refused(code, root));
+                }
             }
             Some(node) => {
                 let found = String::from_utf8_lossy(&node.data);

@@ -23,6 +23,8 @@ use tree::code::Code;
 use crate::ephemerals::{Ephemerals, sequence_number};
 use crate::lock::{Lock, Mode};
 use crate::once::{ExactlyOnce, OnceError};
+use crate::paths::{child, or_root};
+use crate::recovery::waiting;
 use crate::sequence::{catch_up, next_number};
 use offsets::{MESSAGE, Offsets, message_path};
 
@@ -72,11 +74,11 @@ impl Topic {
     /// Creates a handle for the topic at `path`. `retention` applies only when this handle publishes.
     pub fn new(client: &Client, path: &str, retention: Retention) -> Topic {
         let once = ExactlyOnce::new(client, path);
-        Topic { client: client.clone(), path: path.to_owned(), retention, once, published: 0 }
+        Topic { client: client.clone(), path: or_root(path).to_owned(), retention, once, published: 0 }
     }
 
     fn messages(&self) -> String {
-        format!("{}/messages", self.path)
+        child(&self.path, "messages")
     }
 
     fn message(&self, offset: i64) -> String {
@@ -202,14 +204,19 @@ impl Topic {
     }
 
     /// Waits for the message at `offset`. If that message was deleted, returns the next retained one. Returns `None` if
-    /// the deadline `give_up` passes first.
+    /// `deadline` passes first.
     ///
     /// # Errors
     /// If the server rejects a request.
-    pub async fn read(&self, offset: i64, give_up: Option<Millis>) -> Result<Option<Message>, ClientError> {
+    pub async fn read(&self, offset: i64, deadline: Option<Millis>) -> Result<Option<Message>, ClientError> {
+        let topic = Topic::new(&waiting(&self.client, deadline), &self.path, self.retention);
+        Box::pin(topic.wait_for_message(offset, deadline)).await
+    }
+
+    async fn wait_for_message(&self, offset: i64, deadline: Option<Millis>) -> Result<Option<Message>, ClientError> {
         let (mut offset, mut next, mut is_last_try) = (offset, 0, false);
         loop {
-            let happened = self.client.change_count();
+            let changes = self.client.change_count();
             let path = self.message(offset);
             if let Some(node) = self.client.get(&path, false).await? {
                 return Ok(Some(Message { offset, data: node.data, time_ms: node.stat.ctime }));
@@ -221,7 +228,7 @@ impl Topic {
             if offset < next {
                 offset = offsets.first_from(offset).unwrap_or(next);
             } else if self.client.exists(&self.message(offset), true).await?.is_none()
-                && !self.client.wait_for_change_until(happened, give_up).await
+                && !self.client.wait_for_change_until(changes, deadline).await
             {
                 if mem::replace(&mut is_last_try, true) {
                     return Ok(None);
@@ -233,16 +240,16 @@ impl Topic {
     }
 
     /// Opens a named subscription, which stores its position. Waits while another client has it open, and returns
-    /// `None` if the deadline `give_up` passes first.
+    /// `None` if `deadline` passes first.
     ///
     /// # Errors
     /// If the server rejects a request.
-    pub async fn subscribe(&self, name: &str, give_up: Option<Millis>) -> Result<Option<Subscription>, ClientError> {
-        let path = format!("{}/readers/{name}", self.path);
-        let Some(held) = Lock::new(&self.client, &path, Mode::Exclusive, name).acquire(give_up).await? else {
+    pub async fn subscribe(&self, name: &str, deadline: Option<Millis>) -> Result<Option<Subscription>, ClientError> {
+        let path = child(&self.path, &format!("readers/{name}"));
+        let Some(held) = Lock::new(&self.client, &path, Mode::Exclusive, name).acquire(deadline).await? else {
             return Ok(None);
         };
-        let node = self.client.get(&path, false).await?;
+        let node = held.client().get(&path, false).await?;
         let (data, version) = node.map(|node| (node.data, node.stat.version)).unwrap_or_default();
         let text = String::from_utf8_lossy(&data);
         let next = match text.trim() {

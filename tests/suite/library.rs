@@ -1,23 +1,31 @@
 //! The client library, used as another Rust program would use it.
 
 mod barriers;
+mod cache;
+mod client_api;
 #[path = "../../docs/examples/lock.rs"]
 mod lock_example;
 mod locks;
+mod recovery;
+mod roots;
+mod service;
+#[path = "../../docs/examples/service.rs"]
+mod service_example;
 #[path = "../../docs/examples/znodes.rs"]
 mod znodes_example;
 
 use std::net::TcpListener;
+use std::pin::pin;
 use std::thread;
 use std::time::Duration;
 
 use client::{
     Acl, Change, Client, ClientError, Code, Config, CreateMode, CreateOptions, WatchEvent, WatchScope, perms,
 };
-use futures_lite::future::block_on;
+use futures_lite::future::{block_on, poll_once};
 use support::client::Session;
 use support::server::{Server, Settings, free_address};
-use support::wait::until;
+use support::wait::{until, value};
 use support::wire::code;
 
 use crate::commands::ringkeeper;
@@ -36,6 +44,13 @@ fn connect(server: &Server) -> Client {
 
 fn create(client: &Client, path: &str, mode: CreateMode) -> Result<String, ClientError> {
     block_on(client.create_znode(path, b"", mode))
+}
+
+/// Like `block_on`, but fails instead of hanging.
+#[track_caller]
+fn finishes<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    value("the future is ready", || block_on(poll_once(&mut future)))
 }
 
 #[test]

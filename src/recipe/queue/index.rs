@@ -27,7 +27,7 @@ pub(super) struct EntryIndex {
 /// How the index learns of changes.
 enum Updates {
     NotStarted,
-    Watcher(Watcher),
+    Watcher(Box<Watcher>),
     Listings,
 }
 
@@ -70,7 +70,7 @@ impl EntryIndex {
         if let Updates::NotStarted = self.updates {
             self.updates = match self.client.watch(&self.path, WatchScope::Subtree).await {
                 Err(error) if error.is(Code::Unimplemented) => Updates::Listings,
-                watcher => Updates::Watcher(watcher?),
+                watcher => Updates::Watcher(Box::new(watcher?)),
             };
         }
         let Updates::Watcher(watcher) = &mut self.updates else { return Ok(()) };

@@ -11,18 +11,12 @@ use support::client::Session;
 use support::server::Settings;
 use support::wait::until;
 
-use super::{config, connect};
+use super::{config, connect, finishes};
 use crate::backup::zxid;
 use crate::start;
 
 fn lock(client: &Client) -> Lock {
     Lock::new(client, "/lock", Mode::Exclusive, "test")
-}
-
-/// Like `block_on`, but fails instead of hanging.
-fn finishes(future: impl Future<Output = ()>) {
-    let mut future = pin!(future);
-    until("the future is ready", || block_on(poll_once(&mut future)).is_some());
 }
 
 /// It only has to compile.
@@ -44,6 +38,9 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
         barrier.enter(None).await?;
         recipe::config::read(&client, "/config", true).await?;
         recipe::services::list(&client, "/services", true).await?;
+        let cache = recipe::Cache::start(&client, "/config", recipe::view::Depth::All).await?;
+        recipe::Election::join(&client, "/leader", "name")?.while_leader(|_| cache.changed()).await??;
+        recipe::Registration::start(&client, "/member", b"").await?.deregister().await;
         recipe::group::keep_registered(&client, "/group/member", b"", |_| {}).await
     });
 }
@@ -52,8 +49,6 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
 fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     let server = start(Settings::new());
     let (one, other) = (connect(&server), connect(&server));
-    let root = Lock::new(&one.chroot("/lock").unwrap(), "/", Mode::Exclusive, "test");
-    assert!(block_on(root.lock()).unwrap_err().is(Code::BadArguments), "this used to be retried forever");
     let first = block_on(lock(&one).lock()).unwrap();
     assert!(first.is_held() && block_on(poll_once(first.lost())).is_none());
     assert!(block_on(lock(&other).try_lock_for(Duration::ZERO)).unwrap().is_none());

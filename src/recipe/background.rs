@@ -1,0 +1,115 @@
+//! A task that runs on the client's driver for as long as its handle exists, and the state that both share.
+//!
+//! Invariant: however the task ends, even if it never ran, every waiter gets an error.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_channel::{Receiver, Sender, bounded};
+use client::{Client, ClientError};
+use event_listener::Event;
+use futures_lite::future;
+
+/// The handle of a task. Dropping it cancels the task.
+#[derive(Debug)]
+pub(crate) struct Background<T> {
+    shared: Arc<Shared<T>>,
+    /// Closing this channel cancels the task.
+    wanted: Sender<Infallible>,
+    /// This one closes when the task and its cleanup have ended.
+    running: Receiver<Infallible>,
+    /// Keeps the session open.
+    client: Client,
+}
+
+/// The state of a task.
+#[derive(Debug)]
+pub(crate) struct Shared<T> {
+    state: Mutex<(T, Option<ClientError>)>,
+    changed: Event,
+}
+
+impl<T: Send + 'static> Background<T> {
+    /// Runs `task` until it fails or is cancelled, and then `cleanup`. Both must use a background handle of the client.
+    pub fn spawn<F: Future<Output = Result<Infallible, ClientError>> + Send + 'static>(
+        client: &Client,
+        state: T,
+        task: impl FnOnce(Arc<Shared<T>>) -> F,
+        cleanup: impl Future<Output = ()> + Send + 'static,
+    ) -> Background<T> {
+        let shared = Arc::new(Shared { state: Mutex::new((state, None)), changed: Event::new() });
+        let [(wanted, is_wanted), (is_running, running)] = [(); 2].map(|()| bounded(1));
+        let (task, reported) = (Box::pin(task(shared.clone())), shared.clone());
+        client.spawn(async move {
+            let failed = async {
+                let Err(error) = task.await;
+                reported.lock().1 = Some(error);
+                reported.changed.notify(usize::MAX);
+            };
+            future::or(closed(&is_wanted), failed).await;
+            cleanup.await;
+            drop(is_running);
+        });
+        Background { shared, wanted, running, client: client.clone() }
+    }
+
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the error with which the task has failed, if it has.
+    pub fn check(&self) -> Result<(), ClientError> {
+        self.shared.lock().1.clone().map_or(Ok(()), Err)
+    }
+
+    /// Reads the state.
+    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        self.shared.read(read)
+    }
+
+    /// Waits until `check` returns a value, or the task has ended.
+    pub async fn when<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> Result<R, ClientError> {
+        loop {
+            let (changed, has_ended) = (self.shared.changed.listen(), self.running.is_closed());
+            {
+                let (state, error) = &mut *self.shared.lock();
+                match (check(state), error) {
+                    (Some(found), _) => return Ok(found),
+                    (None, Some(error)) => return Err(error.clone()),
+                    // The driver drops its tasks when the client is closed.
+                    (None, None) if has_ended => return Err(ClientError::SessionExpired),
+                    (None, None) => {}
+                }
+            }
+            future::or(changed, closed(&self.running)).await;
+        }
+    }
+
+    /// Cancels the task, and waits for its cleanup.
+    pub async fn stop(&self) {
+        self.wanted.close();
+        closed(&self.running).await;
+    }
+}
+
+impl<T> Shared<T> {
+    /// Reads the state.
+    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        read(&self.lock().0)
+    }
+
+    /// Changes the state, and wakes the waiters.
+    pub fn update(&self, change: impl FnOnce(&mut T)) {
+        change(&mut self.lock().0);
+        self.changed.notify(usize::MAX);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (T, Option<ClientError>)> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Waits until a channel that carries no messages is closed.
+pub(crate) async fn closed(channel: &Receiver<Infallible>) {
+    let Err(_) = channel.recv().await;
+}

@@ -1,0 +1,189 @@
+//! A candidate that stays in an election until it is dropped.
+//!
+//! A background task takes the election's lock, and joins the queue again whenever it has lost it. A cache of the queue
+//! provides the current leader.
+//!
+//! Invariant: a term has ended for all its handles before its znodes are deleted.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Client, ClientError};
+use futures_lite::future;
+
+use super::{Participant, in_order};
+use crate::background::{Background, Shared};
+use crate::cache::Cache;
+use crate::guard::LockGuard;
+use crate::lock::{Lock, Mode};
+use crate::paths::validate;
+use crate::recovery::recovering;
+use crate::view::Depth;
+
+/// A deposed leader keeps its znodes for the session timeout divided by this: the notice that [`LockGuard::lost`] promises.
+const NOTICE_DIVISOR: i64 = 20;
+
+/// A candidate in a leader election. It rejoins by itself after it has lost its leadership or its session. Dropping it
+/// leaves the election, so stop the leader's work first.
+#[derive(Debug)]
+#[must_use = "dropping the candidate leaves the election"]
+pub struct Election(Background<Standing>);
+
+/// One term of a leader. A term that has ended never resumes. Dropping this handle does not end it.
+#[derive(Clone, Debug)]
+pub struct Leadership(Arc<LockGuard>);
+
+#[derive(Debug, Default)]
+struct Standing {
+    /// The first candidate in the cache.
+    first: Option<Participant>,
+    /// This candidate's current or last term.
+    term: Option<(Leadership, Participant)>,
+}
+
+/// Ends a term when the task that holds it moves on, fails or is cancelled.
+struct EndOnDrop(Leadership);
+
+impl Election {
+    /// Joins the election at `path` in the background. Other clients see this candidate as `name`.
+    ///
+    /// # Errors
+    /// If `path` is invalid.
+    pub fn join(client: &Client, path: &str, name: &str) -> Result<Election, ClientError> {
+        validate(path)?;
+        let (background, path) = (client.for_background().retrying(), path.to_owned());
+        let lock = Lock::new(&background, &path, Mode::Leader, name);
+        let task = |shared: Arc<Shared<Standing>>| async move {
+            let campaign = recovering(&background, || campaign(&background, &lock, &shared));
+            let ended = future::or(campaign, recovering(&background, || observe(&background, &path, &shared))).await;
+            ended.inspect_err(|error| tracing::warn!(path, %error, "left the election"))
+        };
+        Ok(Election(Background::spawn(client, Standing::default(), task, async {})))
+    }
+
+    /// Returns whether this candidate is the leader. It reads the clock, so it is also right after the process was paused.
+    pub fn is_leader(&self) -> bool {
+        self.0.read(|standing| standing.leadership().is_some())
+    }
+
+    /// Returns the leader, or `None` if none is known. During an outage, another candidate remains the last known leader.
+    pub fn leader(&self) -> Option<Participant> {
+        self.0.read(Standing::leader)
+    }
+
+    /// Waits until the [leader](Election::leader) differs from `known`, and returns it.
+    ///
+    /// # Errors
+    /// The same as [`elected`](Election::elected).
+    pub async fn leader_changed(&self, known: Option<&Participant>) -> Result<Option<Participant>, ClientError> {
+        self.0.when(|standing| Some(standing.leader()).filter(|leader| leader.as_ref() != known)).await
+    }
+
+    /// Waits until this candidate is the leader.
+    ///
+    /// # Errors
+    /// If the candidate has left the election: the server has rejected a request, the client is closed, or its retry
+    /// policy has given up.
+    pub async fn elected(&self) -> Result<Leadership, ClientError> {
+        self.0.when(|standing| standing.leadership()).await
+    }
+
+    /// Starts `work` in each term, and drops its future when the term ends. Returns the result of the first run that
+    /// finishes within its term.
+    ///
+    /// # Errors
+    /// The same as [`elected`](Election::elected).
+    pub async fn while_leader<F: Future>(
+        &self,
+        mut work: impl FnMut(Leadership) -> F,
+    ) -> Result<F::Output, ClientError> {
+        loop {
+            let term = self.elected().await?;
+            let (mut lost, mut work) = (Box::pin(term.lost()), Box::pin(work(term.clone())));
+            // After a pause of the process, the clock ends the term before the background task does.
+            let finished =
+                future::poll_fn(|context| match term.is_held() && lost.as_mut().poll(context).is_pending() {
+                    true => work.as_mut().poll(context).map(Some),
+                    false => None.into(),
+                });
+            if let Some(result) = finished.await.filter(|_| term.is_held()) {
+                return Ok(result);
+            }
+        }
+    }
+}
+
+impl Leadership {
+    /// Returns the fencing token, which is greater than that of every earlier term of any candidate.
+    pub fn token(&self) -> i64 {
+        self.0.token()
+    }
+
+    /// Returns a znode that a transaction can check, as with [`LockGuard::znode`].
+    pub fn znode(&self) -> &str {
+        self.0.znode()
+    }
+
+    /// Returns whether the term still lasts.
+    pub fn is_held(&self) -> bool {
+        self.0.is_held()
+    }
+
+    /// Waits until the term has ended, as [`LockGuard::lost`] does.
+    pub async fn lost(&self) {
+        self.0.lost().await;
+    }
+
+    /// Waits until the term has ended or may end within `notice`, as [`LockGuard::at_risk`] does.
+    pub async fn at_risk(&self, notice: Duration) {
+        self.0.at_risk(notice).await;
+    }
+}
+
+impl Standing {
+    fn leadership(&self) -> Option<Leadership> {
+        self.term.as_ref().map(|(term, _)| term.clone()).filter(Leadership::is_held)
+    }
+
+    /// The cache may be behind, so the lease decides whether this candidate leads.
+    fn leader(&self) -> Option<Participant> {
+        match &self.term {
+            Some((term, own)) if term.is_held() => Some(own.clone()),
+            Some((_, own)) => self.first.clone().filter(|first| first.token > own.token),
+            None => self.first.clone(),
+        }
+    }
+}
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.0.revoke();
+    }
+}
+
+async fn campaign(client: &Client, lock: &Lock, shared: &Shared<Standing>) -> Result<Infallible, ClientError> {
+    loop {
+        let term = Leadership(Arc::new(lock.lock().await?));
+        let _end = EndOnDrop(term.clone());
+        let (path, token) = (term.znode(), term.token());
+        let Some(znode) = client.get(path, false).await? else { continue };
+        tracing::info!(path, token, "became the leader");
+        shared.update(|standing| standing.term = Some((term.clone(), Participant::of(&znode, true, false))));
+        term.lost().await;
+        tracing::warn!(path, token, "lost the leadership; rejoining the election");
+        shared.update(|_| {});
+        client.sleep_until(client.now().plus(client.timeout_ms().unwrap_or_default() / NOTICE_DIVISOR)).await;
+    }
+}
+
+async fn observe(client: &Client, path: &str, shared: &Shared<Standing>) -> Result<Infallible, ClientError> {
+    let cache = Cache::start(client, path, Depth::One).await?;
+    loop {
+        // An unreadable candidate may be the leader.
+        let first =
+            in_order(cache.snapshot().view()).into_iter().next().filter(|_| cache.snapshot().check_access().is_ok());
+        shared.update(|standing| standing.first = first);
+        cache.changed().await?;
+    }
+}

@@ -1,0 +1,158 @@
+//! Elections, registrations and waits that recover by themselves.
+
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::pin::Pin;
+use std::thread;
+use std::time::Duration;
+
+use client::{Acl, Client, ClientError, Code, RetryPolicy, perms};
+use futures_lite::future::{block_on, poll_once};
+use recipe::barrier::{self, DoubleBarrier};
+use recipe::queue::Queue;
+use recipe::semaphore::Layout;
+use recipe::topic::{Retention, Topic};
+use recipe::view::Depth;
+use recipe::{Cache, Election, Lock, Mode, Registration, Semaphore, group};
+use support::client::Session;
+use support::server::Settings;
+use support::wait::{until, value};
+use support::wire::{code, frame};
+
+use super::{config, connect, finishes};
+use crate::start;
+
+type Wait<'a> = Pin<Box<dyn Future<Output = Result<(), ClientError>> + 'a>>;
+
+#[test]
+fn a_deposed_leader_rejoins_and_all_candidates_report_the_leader() {
+    let server = start(Settings::new());
+    let config = config(&server.connect_string()).session_timeout(Duration::from_secs(30));
+    let client = block_on(Client::connect(config)).unwrap();
+    let leader = |election: &Election| election.leader().map(|leader| leader.owner).unwrap_or_default();
+    let one = Election::join(&client, "/e", "one").unwrap();
+    let first = finishes(one.elected()).unwrap();
+    assert_eq!(leader(&one), "one");
+    let two = Election::join(&client, "/e", "two").unwrap();
+    assert_eq!(finishes(two.leader_changed(None)).unwrap().unwrap().owner, "one");
+    assert!(one.is_leader() && !two.is_leader());
+
+    block_on(client.remove(first.znode())).unwrap();
+    finishes(first.lost());
+    assert_ne!(leader(&one), "one");
+    let second = finishes(two.elected()).unwrap();
+    until("the old leader knows the new one", || leader(&one) == "two");
+    drop(two);
+    let third = finishes(one.elected()).unwrap();
+    assert!(!first.is_held() && !second.is_held() && third.token() > second.token());
+    block_on(client.close());
+    assert!(finishes(one.elected()).is_err());
+}
+
+#[test]
+fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
+    let server = start(Settings::new());
+    let (client, other) = (connect(&server), connect(&server));
+    let register = |client| finishes(Registration::start(client, "/s/one", b"")).unwrap();
+    let owner = || block_on(other.exists("/s/one", false)).unwrap().map(|stat| stat.ephemeral_owner);
+    let registration = register(&client);
+    block_on(other.remove("/s/one")).unwrap();
+    until("it is registered again", || owner() == client.session());
+    drop(registration);
+    until("it has ended", || owner().is_none());
+
+    let (old, new) = (register(&client), register(&other));
+    let before = block_on(other.exists("/s/one", false));
+    finishes(old.deregister());
+    assert_eq!(block_on(other.exists("/s/one", false)), before);
+    let updated = finishes(Registration::start(&other, "/s/one", b"updated")).unwrap();
+    finishes(new.deregister());
+    assert_eq!(block_on(other.get("/s/one", false)).unwrap().unwrap().data, b"updated");
+    finishes(updated.deregister());
+    assert_eq!(owner(), None);
+}
+
+/// Regression: they all ended with `Unreachable`.
+#[test]
+fn waits_without_a_deadline_outlast_the_connect_timeout() {
+    let mut server = start(Settings::new());
+    let config = || config(&server.connect_string()).connect_timeout(Duration::from_millis(500));
+    let (client, other) = (&value("a connection", || block_on(Client::connect(config())).ok()), connect(&server));
+    let topic = |client: &Client| Topic::new(client, "/topic", Retention::default());
+    block_on(Queue::new(&other, "/queue", "").push(&[b""], 0)).unwrap();
+    block_on(topic(&other).publish(b"")).unwrap();
+    server.kill();
+    until("the connect timeout", || matches!(block_on(client.connected()), Err(ClientError::Unreachable { .. })));
+    let lock = Lock::new(client, "/lock", Mode::Exclusive, "");
+    assert!(finishes(lock.try_lock_for(Duration::ZERO)).is_err());
+    let mut waits: [Wait<'_>; 8] = [
+        Box::pin(async { lock.lock().await.map(drop) }),
+        Box::pin(async { Semaphore::new(client, "/semaphore", 1, Layout::Kazoo, "").lock().await.map(drop) }),
+        Box::pin(async { barrier::wait(client, "/barrier", None).await.map(drop) }),
+        Box::pin(async { DoubleBarrier::new(client, "/double", 1, "").enter(None).await.map(drop) }),
+        Box::pin(async { Queue::new(client, "/queue", "").take(None).await.map(drop) }),
+        Box::pin(async { topic(client).read(0, None).await.map(drop) }),
+        Box::pin(async { topic(client).subscribe("name", None).await.map(drop) }),
+        Box::pin(async { Cache::start(client, "/", Depth::One).await.map(drop) }),
+    ];
+    let mut registered = Box::pin(group::keep_registered(client, "/member", b"", |_| {}));
+    assert_eq!(block_on(poll_once(&mut registered)), None);
+    assert_eq!(waits.each_mut().map(|wait| block_on(poll_once(wait))), [const { None }; 8]);
+    server.restart();
+    assert_eq!(waits.map(finishes), [const { Ok(()) }; 8]);
+    let mut session = Session::open(server.address());
+    until("it is registered", || {
+        block_on(poll_once(&mut registered)).is_none() && session.exists("/member", false).is_ok()
+    });
+}
+
+#[test]
+fn background_recipes_end_with_the_cause_when_the_retry_policy_gives_up() {
+    let mut server = start(Settings::new());
+    let client = connect(&server).with_retry_policy(RetryPolicy::default().give_up_after(Duration::from_millis(100)));
+    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let registration = finishes(Registration::start(&client, "/member", b"")).unwrap();
+    let election = Election::join(&client, "/e", "one").unwrap();
+    let term = finishes(election.elected()).unwrap();
+    server.kill();
+    finishes(term.lost());
+    for error in [
+        finishes(cache.changed()).unwrap_err(),
+        finishes(registration.failed()),
+        finishes(election.elected()).unwrap_err(),
+    ] {
+        assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    }
+}
+
+/// Regression: the znodes stayed for as long as the session, and blocked every contender.
+#[test]
+fn a_release_that_the_server_throttles_is_repeated() {
+    let server = start(Settings::new());
+    let (listener, upstream) = (TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), server.address());
+    let address = listener.local_addr().unwrap().to_string();
+    // The relay turns each refusal by an ACL into one for overload.
+    thread::spawn(move || -> io::Result<()> {
+        let (mut near, mut far) = (listener.accept()?.0, TcpStream::connect(upstream)?);
+        let (mut from, mut to) = (near.try_clone()?, far.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut to));
+        loop {
+            let mut len = [0; 4];
+            far.read_exact(&mut len)?;
+            let mut reply = vec![0; u32::from_be_bytes(len) as usize];
+            far.read_exact(&mut reply)?;
+            if reply[12..] == code::NO_AUTH.to_be_bytes() {
+                reply[12..].copy_from_slice(&Code::ThrottledOp.to_i32().to_be_bytes());
+            }
+            near.write_all(&frame(&reply))?;
+        }
+    });
+    let (client, other) = (block_on(Client::connect(config(&address))).unwrap(), connect(&server));
+    let allow = |perms| block_on(other.set_acl("/lock", &[Acl::new(perms, "world", "anyone")], None)).unwrap();
+    let lock = Lock::new(&client, "/lock", Mode::Exclusive, "");
+    let guard = finishes(lock.lock()).unwrap();
+    allow(perms::ALL & !perms::DELETE);
+    finishes(guard.release()).unwrap();
+    allow(perms::ALL);
+    drop(finishes(lock.lock()).unwrap());
+}
