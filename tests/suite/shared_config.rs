@@ -1,6 +1,7 @@
 //! `ringkeeper config`: reading and changing settings. The submodules test `config render`.
 
 mod files;
+mod following;
 mod templates;
 
 use std::fs::{self, File};
@@ -158,12 +159,23 @@ fn dotted_znode_names_are_changed_where_they_are() {
 fn get_fails_for_what_does_not_exist() {
     let place = Place::new();
     place.output("config set /c a=1");
-    for words in ["/none", "/none --json", "/none a", "/c --defaults /none"] {
+    for words in ["/none", "/none --json", "/none a", "/none --defaults /neither"] {
         place.refuses(&format!("config get {words}"), "/none does not exist");
     }
     place.refuses("config get /c b", "/c has no setting b");
     place.output("config set /c --unset a");
     assert_eq!(place.output("config get /c --json"), "{}\n");
+}
+
+#[test]
+fn a_host_without_overrides_gets_the_defaults() {
+    let place = Place::new();
+    place.output("config set /all a=1");
+    place.write("t", "{{ a }}");
+    assert_eq!(place.output("config get /host --defaults /all"), "a=1\n");
+    assert_eq!(place.output("config render /host t --defaults /all"), "1\n");
+    let read = run(&mut place.command("config get /all a --defaults /none"), LIMIT).expect_success("get");
+    assert_eq!((&*read.stdout, &*read.stderr), ("1\n", "warning: /none does not exist\n"));
 }
 
 #[test]
@@ -225,9 +237,18 @@ fn escape_sequences_do_not_reach_a_terminal() {
 
 /// Relays connections to the server, and changes `/c/a` just before each request with `opcode`. Returns its address.
 fn interfering_relay(place: &Place, opcode: i32) -> String {
+    let mut other = place.session();
+    relay(place, move |seen, _| {
+        if seen == opcode {
+            other.set("/c/a", b"other", -1).expect("the znode exists");
+        }
+    })
+}
+
+/// Relays connections to the server, and passes each request and its opcode to `on_request`. Returns its address.
+fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'static) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let (address, server) = (listener.local_addr().expect("it is bound"), place.server.address());
-    let mut other = place.session();
     let mut relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut upstream = TcpStream::connect(server)?;
         let (mut replies, mut back) = (upstream.try_clone()?, client.try_clone()?);
@@ -238,9 +259,7 @@ fn interfering_relay(place: &Place, opcode: i32) -> String {
             client.read_exact(&mut len)?;
             let mut request = vec![0; u32::from_be_bytes(len) as usize];
             client.read_exact(&mut request)?;
-            if Reader::new(&request[4..]).int() == Some(opcode) {
-                other.set("/c/a", b"other", -1).expect("the znode exists");
-            }
+            on_request(Reader::new(&request[4..]).int().expect("an opcode"), &mut request);
             upstream.write_all(&frame(&request))?;
         }
     };

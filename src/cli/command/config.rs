@@ -3,6 +3,7 @@
 mod checks;
 mod reload;
 mod render;
+mod sources;
 mod target;
 mod template;
 mod variables;
@@ -15,12 +16,15 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use client::error::ClientError;
 use client::handle::Client;
+use output::stdout::is_pipe_closed;
 use output::{errln, outln};
-use recipe::config::{RawSettings, decode, read_raw, text, write};
+use recipe::config::{RawSettings, decode, text, write};
+use serde_json::json;
 
-use super::client_arguments::{node_path, report_exit};
+use super::client_arguments::{CommandError, node_path, report_exit};
 use super::job::Job;
 use super::recipe_arguments::RecipeArguments;
+use sources::Sources;
 pub use template::fuzz_template;
 
 /// The longest file that is read as a value. Servers have their own limit, which is lower by default.
@@ -68,7 +72,13 @@ enum Action {
     },
     Set(Set),
     /// Print all settings, then each change: + added, ~ changed, - removed.
-    Watch(SettingsPaths),
+    Watch {
+        #[command(flatten)]
+        place: SettingsPaths,
+        /// Print each change as one line of JSON, with the fields change (added, changed or removed), key and value.
+        #[arg(long)]
+        json: bool,
+    },
     Render(render::Render),
 }
 
@@ -119,28 +129,19 @@ impl SettingsPaths {
         self.defaults.iter().chain([&self.path])
     }
 
-    async fn read(&self, client: &Client, watch: bool) -> Result<RawSettings, ClientError> {
-        let mut settings = RawSettings::new();
-        for path in self.roots() {
-            settings.extend(read_raw(client, path, watch).await?);
+    /// Reads the settings once. At least one root must exist.
+    async fn read(&self, client: &Client) -> Result<RawSettings, CommandError> {
+        let (settings, missing) = Sources::open(client, self.roots()).await?.settings().await?;
+        if missing.len() == self.roots().count() {
+            return Err(missing_root(&self.path).into());
         }
+        missing.iter().filter(|root| **root != self.path).for_each(|root| errln!("warning: {root} does not exist"));
         Ok(settings)
     }
+}
 
-    /// Reads the settings. The inner error names a root that does not exist.
-    async fn read_existing(&self, client: &Client, watch: bool) -> Result<Result<RawSettings, String>, ClientError> {
-        let mut settings = RawSettings::new();
-        for path in self.roots() {
-            // A root that is created or deleted during the read must not pass for an empty one.
-            client.sync(path).await?;
-            let has_existed = client.exists(path, watch).await?.is_some();
-            settings.extend(read_raw(client, path, watch).await?);
-            if !has_existed || client.exists(path, false).await?.is_none() {
-                return Ok(Err(format!("{path} does not exist; check the path, or create it with config set")));
-            }
-        }
-        Ok(Ok(settings))
-    }
+fn missing_root(path: &str) -> String {
+    format!("{path} does not exist; check the path, or create it with config set")
 }
 
 impl Set {
@@ -180,7 +181,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Get { place, key, json } => client.run(async |session| {
-            let settings = place.read_existing(session, false).await??;
+            let settings = place.read(session).await?;
             match key {
                 Some(key) => {
                     let missing = || format!("{} has no setting {key}; omit the key to list all settings", place.path);
@@ -201,35 +202,47 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             }),
             Err(text) => report_exit(Err(text.into())),
         },
-        Action::Watch(place) => {
-            let mut before = RawSettings::new();
-            client.follow(async |session| {
-                match place.read(session, true).await {
-                    Ok(now) => show_changes(&mem::replace(&mut before, now), &before),
-                    Err(error) if is_unstable(&error) => errln!("warning: {error}"),
-                    Err(error) => return Err(error.into()),
-                }
-                Ok(())
-            })
-        }
+        Action::Watch { place, json } => client.run_until_signalled(async |session| watch(session, place, *json).await),
         Action::Render(render) => Job::execute(client, None, async |job| render::run(job, render).await),
     }
 }
 
-/// Returns whether a read failed because the settings kept changing. The changes have triggered the watches, so a
-/// command that follows the settings reads them again.
+async fn watch(client: &Client, place: &SettingsPaths, as_json: bool) -> Result<ExitCode, CommandError> {
+    let mut sources = Sources::open(client, place.roots()).await?;
+    let mut before = RawSettings::new();
+    loop {
+        match sources.settings().await {
+            Ok((now, _)) => show_changes(&mem::replace(&mut before, now), &before, as_json),
+            Err(error) if is_unstable(&error) => errln!("warning: {error}"),
+            Err(error) => return Err(error.into()),
+        }
+        if is_pipe_closed() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        sources.changed().await?;
+    }
+}
+
+/// Returns whether a read failed because the settings kept changing. The cache reports a change when they have settled.
 fn is_unstable(error: &ClientError) -> bool {
     matches!(error, ClientError::Nonsense { .. })
 }
 
-fn show_changes(before: &RawSettings, now: &RawSettings) {
+fn show_changes(before: &RawSettings, now: &RawSettings, as_json: bool) {
     for (key, value) in now.iter().filter(|(key, value)| before.get(*key) != Some(value)) {
+        let (sign, change) = if before.contains_key(key) { ('~', "changed") } else { ('+', "added") };
         match text(key, value) {
-            Ok(value) => outln!("{} {key}={value}", if before.contains_key(key) { '~' } else { '+' }),
+            Ok(value) if as_json => outln!("{}", json!({ "change": change, "key": key, "value": value })),
+            Ok(value) => outln!("{sign} {key}={value}"),
             Err(problem) => errln!("warning: {problem}"),
         }
     }
-    before.keys().filter(|key| !now.contains_key(*key)).for_each(|key| outln!("- {key}"));
+    for key in before.keys().filter(|key| !now.contains_key(*key)) {
+        match as_json {
+            true => outln!("{}", json!({ "change": "removed", "key": key, "value": null })),
+            false => outln!("- {key}"),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -8,9 +8,13 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
+use output::stdout::is_pipe_closed;
 use output::{errln, outln};
+use recipe::Cache;
 use recipe::instance::Instance;
 use recipe::services::{ServiceListing, list};
+use recipe::view::Depth;
+use serde_json::json;
 
 use super::client_arguments::node_path;
 use super::recipe_arguments::RecipeArguments;
@@ -47,7 +51,13 @@ enum Action {
         json: bool,
     },
     /// List the instances of a service, then print each change: + added, ~ changed, - removed.
-    Watch(ServicePath),
+    Watch {
+        #[command(flatten)]
+        place: ServicePath,
+        /// Print each change as one line of JSON, with the fields change (added, changed or removed) and instance.
+        #[arg(long)]
+        json: bool,
+    },
     Pick(pick::Pick),
 }
 
@@ -71,15 +81,19 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             show(&list(session, &place.path, false).await?, *json);
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Watch(place) => {
+        Action::Watch { place, json } => client.run_until_signalled(async |session| {
+            let cache = Cache::start(session, &place.path, Depth::One).await?;
             let mut before = ServiceListing::default();
-            client.follow(async |session| {
-                let now = list(session, &place.path, true).await?;
-                show_changes(&before, &now);
+            loop {
+                let now = ServiceListing::from_snapshot(&cache.snapshot())?;
+                show_changes(&before, &now, *json);
                 before = now;
-                Ok(())
-            })
-        }
+                if is_pipe_closed() {
+                    return Ok(ExitCode::SUCCESS);
+                }
+                cache.changed().await?;
+            }
+        }),
         Action::Pick(wish) => pick::run(client, wish),
     }
 }
@@ -106,16 +120,18 @@ fn row(name: &str, instance: &Instance) -> [String; 3] {
     [name.to_owned(), instance.address().unwrap_or_default(), state.to_owned()]
 }
 
-fn show_changes(before: &ServiceListing, now: &ServiceListing) {
-    let line =
-        |sign, name: &str, instance| outln!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end());
+fn show_changes(before: &ServiceListing, now: &ServiceListing, as_json: bool) {
+    let line = |sign, change, name: &str, instance: &Instance| match as_json {
+        true => outln!("{}", json!({ "change": change, "instance": instance })),
+        false => outln!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end()),
+    };
     for (name, instance) in &now.instances {
         match before.instances.get(name) {
-            None => line("+", name, instance),
-            Some(old) if old != instance => line("~", name, instance),
+            None => line("+", "added", name, instance),
+            Some(old) if old != instance => line("~", "changed", name, instance),
             Some(_) => {}
         }
     }
     let gone = before.instances.iter().filter(|(name, _)| !now.instances.contains_key(*name));
-    gone.for_each(|(name, instance)| line("-", name, instance));
+    gone.for_each(|(name, instance)| line("-", "removed", name, instance));
 }

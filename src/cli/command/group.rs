@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use output::{errln, outln};
 use recipe::group::{Layout, Member, keep_registered, member_znode, members, read};
-use recipe::view::{Change, View};
+use recipe::view::{View, ZnodeChange};
+use serde_json::json;
 
 use super::client_arguments::{CommandError, node_path, report_exit};
 use super::input::read_value;
@@ -54,9 +55,9 @@ enum Action {
         command: Vec<String>,
     },
     /// List the members' names and data. A group that does not exist is empty, and causes a warning.
-    List(GroupPath),
+    List(Listing),
     /// List the members, then print each change: + joined, ~ changed, - left.
-    Watch(GroupPath),
+    Watch(Listing),
 }
 
 #[derive(Debug, Args)]
@@ -64,6 +65,15 @@ struct GroupPath {
     /// Path of the group's znode.
     #[arg(value_name = "PATH", value_parser = node_path)]
     path: String,
+}
+
+#[derive(Debug, Args)]
+struct Listing {
+    #[command(flatten)]
+    place: GroupPath,
+    /// Print one JSON object per line, with the fields name and data. watch adds change (added, changed or removed).
+    #[arg(long)]
+    json: bool,
 }
 
 /// Runs `ringkeeper group`, and returns its exit code.
@@ -79,23 +89,27 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             let layout = if *kazoo { Layout::Kazoo } else { Layout::Curator };
             Job::execute(client, None, async |job| join(job, path, &member, layout, command).await)
         }
-        Action::List(GroupPath { path }) => client.run(async |session| {
+        Action::List(Listing { place: GroupPath { path }, json }) => client.run(async |session| {
             // The server deletes the znode of an empty group, so this is no error.
             if session.exists(path, false).await?.is_none() {
                 errln!("warning: {path} does not exist: the group has no members, or the path is wrong");
             }
-            members(&read(session, path, false).await?).iter().for_each(|member| show("", member));
+            members(&read(session, path, false).await?).iter().for_each(|member| show(None, member, *json));
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Watch(GroupPath { path }) => {
+        Action::Watch(Listing { place: GroupPath { path }, json }) => {
             let mut before = View::default();
             client.follow(async |session| {
                 let now = read(session, path, true).await?;
-                for change in now.changes(&before) {
+                for change in &now.diff(&before) {
                     match change {
-                        Change::Came(node, data) => show("+ ", &Member::of(node, data)),
-                        Change::Became(node, data) => show("~ ", &Member::of(node, data)),
-                        Change::Went(node, data) => show("- ", &Member::of(node, data)),
+                        ZnodeChange::Created(node, data) => show(Some(("+ ", "added")), &Member::of(node, data), *json),
+                        ZnodeChange::Updated(node, data) => {
+                            show(Some(("~ ", "changed")), &Member::of(node, data), *json)
+                        }
+                        ZnodeChange::Deleted(node, data) => {
+                            show(Some(("- ", "removed")), &Member::of(node, data), *json)
+                        }
                     }
                 }
                 before = now;
@@ -128,7 +142,12 @@ async fn join(
     job.command_beside(command, Some(&path), joined).await
 }
 
-fn show(sign: &str, member: &Member) {
+/// Prints a member. `change` has the sign and the name of what happened to it.
+fn show(change: Option<(&str, &str)>, member: &Member, as_json: bool) {
     let data = String::from_utf8_lossy(&member.data);
-    outln!("{sign}{}", [&member.name, &*data].join("\t").trim_end());
+    match change {
+        Some((_, change)) if as_json => outln!("{}", json!({ "change": change, "name": member.name, "data": data })),
+        None if as_json => outln!("{}", json!({ "name": member.name, "data": data })),
+        _ => outln!("{}{}", change.map_or("", |(sign, _)| sign), [&member.name, &*data].join("\t").trim_end()),
+    }
 }

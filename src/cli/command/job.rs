@@ -55,6 +55,8 @@ const FENCE: &str = "RINGKEEPER_FENCE";
 const GRACE_PERIOD_DIVISOR: i64 = 4;
 /// How many times per session timeout the lease's expiry time is sent to the supervisor.
 const DEADLINES_PER_TIMEOUT: i64 = 32;
+/// When a command that could have a time limit, but has none, is reported as still running.
+const SLOW_COMMAND: Duration = Duration::from_secs(60);
 
 /// The input that is passed to a command.
 #[derive(Debug, Default)]
@@ -251,6 +253,30 @@ impl Job<'_> {
         exit_code(self.forward_until(report, |signal| direct.forward(signal)).await, command)
     }
 
+    /// Like [`command`](Job::command), but kills the command and fails after `limit`, which the user sets with `option`.
+    /// `what` names the command in messages.
+    pub async fn command_within(
+        &mut self,
+        command: &[String],
+        input: CommandInput,
+        what: &str,
+        (option, limit): (&str, Option<Duration>),
+    ) -> Result<u8, CommandError> {
+        let client = self.client;
+        let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
+        let ended = async { exit_code(self.forward_until(report, |signal| direct.forward(signal)).await, command) };
+        let expired = async {
+            client.sleep_until(client.deadline(limit.unwrap_or(SLOW_COMMAND))).await;
+            let Some(limit) = limit else {
+                errln!("warning: {what} is still running after {SLOW_COMMAND:?}; {option} sets a limit");
+                return future::pending().await;
+            };
+            direct.kill();
+            Err(CommandError::new(TIMED_OUT, format!("{what} was killed after the {option} of {limit:?}")))
+        };
+        future::or(pin!(ended), pin!(expired)).await
+    }
+
     /// Runs a command concurrently with `kept`, a future that maintains a znode.
     ///
     /// The command starts once the znode at `awaited` exists. If no server responds, it starts anyway after a timeout,
@@ -350,7 +376,7 @@ impl Job<'_> {
 
 /// Waits until the lease on `held` is at risk. Znodes that cannot be checked are treated as lost.
 async fn until_at_risk(held: &Ephemerals, notice_ms: i64) {
-    if let Err(error) = held.in_danger(notice_ms).await {
+    if let Err(error) = held.until_at_risk(notice_ms).await {
         errln!("error: {error}");
     }
 }

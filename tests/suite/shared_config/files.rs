@@ -186,3 +186,22 @@ fn a_failed_command_is_repeated_with_a_bounded_backoff() {
     running.until("reloaded");
     assert_eq!(place.read("seen"), "one\n".repeat(12) + &"two\n".repeat(3));
 }
+
+/// Regression: a check or a command that hung stopped all further updates.
+#[test]
+fn a_check_or_command_that_hangs_is_killed_with_its_processes() {
+    let place = with_template();
+    place.write("hang", "for how in env setsid; do $how sleep 600 & echo $! >> pids; done; wait");
+    place.write("pids", "");
+    place.write("out", "good");
+    let checked = run(place.command("config render /c t --to out --check-timeout 300ms --check").arg("sh hang"), LIMIT);
+    assert_refused(&checked, "killed after the --check-timeout of 300ms, so out was not changed");
+    assert_eq!((checked.status.code(), &*place.read("out")), (Some(124), "good"));
+    place.refuses("config render /c t --to out --reload-timeout 300ms -- sh hang", "the next run repeats it");
+    let is_running = |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|words| !words.is_empty());
+    support::wait::until("all processes have ended", || !place.read("pids").lines().any(is_running));
+
+    let words = "config render /c t --to out --watch --retry-delay 10ms --reload-timeout 50ms -- sleep 600";
+    Running::start(&mut place.command(words)).until("of 50ms; will run it again in 20ms");
+    place.refuses("config render /c t --to out --reload-timeout 0 -- true", "more than 0");
+}

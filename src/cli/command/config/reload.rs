@@ -23,17 +23,18 @@ pub struct Reload<'a> {
     command: &'a [String],
     marker: PathBuf,
     first_delay: Duration,
+    timeout: Option<Duration>,
     failures: u32,
     due: Option<Millis>,
 }
 
 impl<'a> Reload<'a> {
     /// Creates the reload for `file`. It is due if an earlier run did not complete it. `command` may be empty.
-    pub fn new(command: &'a [String], file: &Path, first_delay: Duration) -> Reload<'a> {
+    pub fn new(command: &'a [String], file: &Path, first_delay: Duration, timeout: Option<Duration>) -> Reload<'a> {
         let name = file.file_name().unwrap_or_default().display();
         let marker = file.with_file_name(format!(".{name}.reload-pending"));
         let due = (!command.is_empty() && marker.exists()).then(Millis::default);
-        Reload { command, marker, first_delay, failures: 0, due }
+        Reload { command, marker, first_delay, timeout, failures: 0, due }
     }
 
     /// Returns when the command has to run next.
@@ -86,9 +87,10 @@ impl<'a> Reload<'a> {
         if self.due.take_if(|due| *due <= job.client.now()).is_none() {
             return Ok(());
         }
-        let code = job.command(self.command, CommandInput::default()).await?;
+        let (name, limit) = (format!("{:?}", self.command[0]), ("--reload-timeout", self.timeout));
+        let code = job.command_within(self.command, CommandInput::default(), &name, limit).await?;
         if code != 0 {
-            return Err(CommandError::new(code, format!("{:?} exited with code {code}", self.command[0])));
+            return Err(CommandError::new(code, format!("{name} exited with code {code}")));
         }
         self.unmark();
         Ok(())

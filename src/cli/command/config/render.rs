@@ -11,18 +11,17 @@ use std::{fs, io, thread};
 
 use clap::Args;
 use client::error::ClientError;
-use client::handle::Client;
 use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use minijinja::Value;
 use output::{duration, errln, outln};
-use recipe::services::list;
 
 use super::super::client_arguments::{CommandError, node_path};
 use super::super::job::{CommandInput, Job};
 use super::reload::Reload;
+use super::sources::Sources;
 use super::target::{NewFile, Target};
-use super::{SettingsPaths, is_unstable, template, variables};
+use super::{SettingsPaths, is_unstable, missing_root, template, variables};
 
 /// The environment variable that gives the check the path of the new content.
 const STAGED_FILE: &str = "RINGKEEPER_FILE";
@@ -51,6 +50,14 @@ pub(super) struct Render {
     /// only if it exits with 0.
     #[arg(long, value_name = "COMMAND", requires = "to")]
     check: Option<String>,
+    /// Time limit of the check, as in 500ms or 30s. A check that takes longer is killed, and has failed. By default, there
+    /// is no limit.
+    #[arg(long, value_name = "DURATION", value_parser = time_limit, requires = "check")]
+    check_timeout: Option<Duration>,
+    /// Time limit of COMMAND, as in 500ms or 30s. A command that takes longer is killed, and has failed. By default, there
+    /// is no limit.
+    #[arg(long, value_name = "DURATION", value_parser = time_limit, requires = "command")]
+    reload_timeout: Option<Duration>,
     /// Keep running, and render again whenever the settings or the discovered services change.
     #[arg(long, requires = "to")]
     watch: bool,
@@ -64,14 +71,21 @@ pub(super) struct Render {
     command: Vec<String>,
 }
 
+fn time_limit(text: &str) -> Result<Duration, String> {
+    let limit = Some(duration::seconds(text)?).filter(|limit| !limit.is_zero());
+    limit.ok_or_else(|| "expected more than 0; omit the option for no limit".to_owned())
+}
+
 /// The rendered text, or why the current settings cannot be rendered.
 type Rendered = Result<String, String>;
 
 pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
     let client = job.client;
-    let evaluate = async || render.evaluate(client).await.map(Some);
+    let mut sources =
+        job.wait(async { Sources::open(client, render.place.roots()).await.map(Some) }, String::new).await?;
+    let evaluate = async |sources: &mut Sources| render.evaluate(sources).await.map(Some);
     let Some(to) = &render.to else {
-        let text = job.wait(evaluate(), String::new).await??;
+        let text = job.wait(evaluate(&mut sources), String::new).await??;
         outln!("{}", text.strip_suffix('\n').unwrap_or(&text));
         return Ok(0);
     };
@@ -81,10 +95,9 @@ pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError>
         }
         render.new_file.warn_if_ignored(to, &old);
     }
-    let mut reload = Reload::new(&render.command, to, render.retry_delay);
+    let mut reload = Reload::new(&render.command, to, render.retry_delay, render.reload_timeout);
     loop {
-        let happened = client.change_count();
-        let updated = match job.wait(evaluate(), String::new).await? {
+        let updated = match job.wait(evaluate(&mut sources), String::new).await? {
             Ok(text) => render.update(job, to, &text, &mut reload).await,
             Err(problem) => Err(problem.into()),
         };
@@ -99,9 +112,17 @@ pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError>
             if job.is_signalled() {
                 return Ok(0);
             }
-            match job.until_signalled(client.wait_for_change_until(happened, reload.due())).await {
-                Ok(true) => break,
-                Ok(false) => {}
+            let changed = async { Some(sources.changed().await) };
+            let is_due = async {
+                match reload.due() {
+                    Some(due) => client.sleep_until(due).await,
+                    None => future::pending().await,
+                }
+                None
+            };
+            match job.until_signalled(future::or(changed, is_due)).await {
+                Ok(Some(changed)) => break changed?,
+                Ok(None) => {}
                 Err(code) => return Ok(code),
             }
         }
@@ -111,13 +132,16 @@ pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError>
 impl Render {
     /// Reads the settings and evaluates the template. That runs on its own thread, so that signals and the session are
     /// served meanwhile, and it asks this task for each service that it discovers.
-    async fn evaluate(&self, client: &Client) -> Result<Rendered, ClientError> {
-        let settings = match self.place.read_existing(client, self.watch).await {
+    async fn evaluate(&self, sources: &mut Sources) -> Result<Rendered, ClientError> {
+        let (settings, missing) = match sources.settings().await {
             Err(error) if is_unstable(&error) => return Ok(Err(error.to_string())),
-            Err(error) => return Err(error),
-            Ok(Err(missing)) => return Ok(Err(missing)),
-            Ok(Ok(settings)) => settings,
+            read => read?,
         };
+        // A host needs no overrides, but a file without the defaults would be wrong.
+        let defaults = &self.place.defaults;
+        if let Some(root) = missing.iter().find(|root| defaults.is_empty() || defaults.contains(root)) {
+            return Ok(Err(missing_root(root)));
+        }
         let (lookup_sender, mut lookups) = mpsc::unbounded();
         let discover = move |path: &str| {
             let (answer, answered) = oneshot::channel();
@@ -135,18 +159,19 @@ impl Render {
         while let Some((path, answer)) = lookups.next().await {
             let instances = match services.get(&path) {
                 Some(known) => known.clone(),
-                None if services.len() < SERVICES_MAX => self.discover(client, &path).await,
+                None if services.len() < SERVICES_MAX => Render::discover(sources, &path).await,
                 None => Err(format!("exceeds the limit of {SERVICES_MAX} services; split the template")),
             };
             let _ = answer.send(instances.clone());
             services.insert(path, instances);
         }
+        sources.retain_services(|path| services.contains_key(path));
         Ok(finished.await.unwrap_or_else(|_| Err(format!("{}: the template engine failed", self.template.display()))))
     }
 
-    async fn discover(&self, client: &Client, path: &str) -> Result<Value, String> {
+    async fn discover(sources: &mut Sources, path: &str) -> Result<Value, String> {
         let service = node_path(path).map_err(|problem| format!("discover({path:?}): {problem}"))?;
-        let listing = list(client, &service, self.watch).await.map_err(|error| error.to_string())?;
+        let listing = sources.service(&service).await.map_err(|error| error.to_string())?;
         for (name, problem) in &listing.unreadable {
             errln!("warning: {path}/{name} is not a valid instance: {problem}");
         }
@@ -170,8 +195,10 @@ impl Render {
         if let Some(check) = &self.check {
             let variables = vec![(STAGED_FILE, staged.path().display().to_string())];
             let shell = ["sh", "-c", check].map(str::to_owned);
-            let code = job.command(&shell, CommandInput { input: Some(Vec::new()), variables }).await?;
             let unchanged = format!("so {} was not changed", to.display());
+            let input = CommandInput { input: Some(Vec::new()), variables };
+            let ended = job.command_within(&shell, input, "the check", ("--check-timeout", self.check_timeout)).await;
+            let code = ended.map_err(|error| CommandError { text: format!("{}, {unchanged}", error.text), ..error })?;
             if job.is_signalled() {
                 let text = format!("a signal interrupted the check, {unchanged}");
                 return Err(CommandError { code: Some(code).filter(|code| *code != 0), text });

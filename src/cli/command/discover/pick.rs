@@ -12,7 +12,9 @@ use output::stdout::{is_output_lost, is_pipe_closed};
 use output::{errln, outln};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use recipe::Cache;
 use recipe::services::{ServiceListing, list, next_turn};
+use recipe::view::Depth;
 
 use super::super::client_arguments::{ClientArguments, CommandError, node_path};
 use super::super::exit::Exit;
@@ -29,7 +31,8 @@ pub(super) struct Pick {
     path: String,
     /// Load-balancing policy: round-robin, random, least-connections, two-choices, crc32 (consistent hashing, as in
     /// nginx), md5 (as in memcached clients), or bounded (like crc32, but no instance gets much more than the average
-    /// load).
+    /// load). The load of an instance is how often this command has picked it, not its real number of connections, so
+    /// the policies that use it need --each.
     #[arg(long, value_name = "POLICY", default_value = "random")]
     by: Policy,
     /// Key to hash. With crc32, md5 and bounded, the same key maps to the same instance.
@@ -116,17 +119,13 @@ async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode
     let failed = |error| CommandError::from(format!("cannot read standard input: {error}"));
     let mut keys = LineStream::start(io::stdin(), BATCH_LEN_MAX).map_err(failed)?;
     let mut choice = InstancePicker::new(session, wish);
-    let mut happened = session.change_count();
-    choice.follow(list(session, path, true).await?);
+    let cache = Cache::start(session, path, Depth::One).await?;
+    choice.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
     choice.join_rotation(session, path).await;
     while !is_pipe_closed() && !is_output_lost() {
-        let change = async {
-            session.wait_for_change(happened).await;
-            None
-        };
-        let Some(batch) = future::or(change, async { Some(keys.next().await) }).await else {
-            happened = session.change_count();
-            choice.follow(list(session, path, true).await?);
+        let change = async { cache.changed().await.map(|_| None) };
+        let Some(batch) = future::or(change, async { Ok(Some(keys.next().await)) }).await? else {
+            choice.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
             continue;
         };
         let Some(batch) = batch.map_err(failed)? else { break };

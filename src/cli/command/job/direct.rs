@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use super::message::JobReport;
 use super::running::spawn;
 use super::signals::ReceivedSignal;
-use super::{CommandInput, FAILED, SIGNALLED, sys};
+use super::{CommandInput, FAILED, SIGNALLED, processes, sys};
 
 /// A running child process.
 pub struct DirectChild {
@@ -33,6 +33,19 @@ impl DirectChild {
         sys::kill_on_parent_exit(&mut command);
         let (pid, report) = spawn(command, told, wait)?;
         Ok((DirectChild { pid, has_group }, report))
+    }
+
+    /// Kills the child, its process group if it has one, and the descendants that /proc lists.
+    pub fn kill(&self) {
+        let send = |signal: Signal| self.forward(ReceivedSignal { number: signal.as_raw(), is_typed: false });
+        // A stopped shell does not start its next command when the current one is killed.
+        send(Signal::STOP);
+        if processes::check_proc().is_ok() {
+            for process in processes::descendants_of(self.pid, &[]) {
+                process.kill();
+            }
+        }
+        send(Signal::KILL);
     }
 
     pub fn forward(&self, received: ReceivedSignal) {

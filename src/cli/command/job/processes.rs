@@ -66,13 +66,18 @@ pub fn adopt_orphans() -> io::Result<()> {
 
 /// Returns all descendants, parents first, except for the `spared` processes and their descendants.
 pub fn descendants(spared: &[Pid]) -> Vec<Process> {
+    descendants_of(getpid(), spared)
+}
+
+/// Like [`descendants`], for another process.
+pub fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
     let mut children: HashMap<Option<Pid>, Vec<Process>> = HashMap::new();
     for process in pids.filter(|pid| !spared.contains(pid)).filter_map(Process::read) {
         children.entry(process.parent).or_default().push(process);
     }
-    let mut found = children.remove(&Some(getpid())).unwrap_or_default();
+    let mut found = children.remove(&Some(ancestor)).unwrap_or_default();
     let mut next = 0;
     while let Some(process) = found.get(next) {
         found.extend(children.remove(&Some(process.pid)).unwrap_or_default());

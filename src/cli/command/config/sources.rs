@@ -1,0 +1,95 @@
+//! The caches from which `config` reads settings and services.
+
+use std::collections::BTreeMap;
+use std::task::Poll;
+
+use client::{Client, ClientError};
+use futures_lite::{FutureExt, future};
+use recipe::Cache;
+use recipe::config::{RawSettings, from_snapshot};
+use recipe::services::ServiceListing;
+use recipe::view::Depth;
+
+/// How often the caches of several roots are synchronized while changes keep arriving.
+const SYNCS_MAX: usize = 100;
+
+/// One cache for each root of the settings, and one for each service that a template uses.
+pub(super) struct Sources {
+    client: Client,
+    /// Later roots override earlier ones.
+    roots: Vec<(String, Cache)>,
+    services: BTreeMap<String, Cache>,
+}
+
+impl Sources {
+    /// Reads the settings below `paths`, and follows them from now on.
+    pub async fn open(client: &Client, paths: impl Iterator<Item = &String>) -> Result<Sources, ClientError> {
+        let mut roots = Vec::new();
+        for path in paths {
+            roots.push((path.clone(), Cache::start(client, path, Depth::All).await?));
+        }
+        Ok(Sources { client: client.clone(), roots, services: BTreeMap::new() })
+    }
+
+    /// Returns the merged settings, and the roots that do not exist.
+    pub async fn settings(&self) -> Result<(RawSettings, Vec<String>), ClientError> {
+        if self.roots.len() > 1 {
+            self.align_roots().await?;
+        }
+        let (mut settings, mut missing) = (RawSettings::new(), Vec::new());
+        for (path, cache) in &self.roots {
+            let snapshot = cache.snapshot();
+            settings.extend(from_snapshot(&snapshot)?);
+            missing.extend(snapshot.root().is_none().then(|| path.clone()));
+        }
+        Ok((settings, missing))
+    }
+
+    /// Brings all roots to the same transaction. That is the case if no event arrives while they catch up.
+    async fn align_roots(&self) -> Result<(), ClientError> {
+        for _ in 0..SYNCS_MAX {
+            let changes = self.client.change_count();
+            for (_, cache) in &self.roots {
+                cache.sync().await?;
+            }
+            if self.client.change_count() == changes {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the instances of a service, and follows it from now on.
+    pub async fn service(&mut self, path: &str) -> Result<ServiceListing, ClientError> {
+        if !self.services.contains_key(path) {
+            self.services.insert(path.to_owned(), Cache::start(&self.client, path, Depth::One).await?);
+        }
+        ServiceListing::from_snapshot(&self.services[path].snapshot())
+    }
+
+    /// Stops following the services that are no longer used.
+    pub fn retain_services(&mut self, is_used: impl Fn(&str) -> bool) {
+        self.services.retain(|path, _| is_used(path));
+    }
+
+    /// Waits until a setting or a service has changed.
+    ///
+    /// # Cancel safety
+    /// No change is lost if the future is dropped.
+    pub async fn changed(&mut self) -> Result<(), ClientError> {
+        let caches = self.roots.iter().map(|(_, cache)| cache).chain(self.services.values());
+        let mut waits: Vec<_> = caches.map(|cache| Box::pin(cache.changed())).collect();
+        // Poll every cache, so that changes to several of them cause only one round.
+        let results = future::poll_fn(move |context| {
+            let results: Vec<_> = waits.iter_mut().map(|wait| wait.poll(context)).collect();
+            if results.iter().any(Poll::is_ready) { Poll::Ready(results) } else { Poll::Pending }
+        });
+        let mut results = results.await.into_iter();
+        for result in results.by_ref().take(self.roots.len()) {
+            let _changes = result?;
+        }
+        // The next round reads a failed service again, and reports the error as the template's.
+        self.services.retain(|_, _| !matches!(results.next(), Some(Poll::Ready(Err(_)))));
+        Ok(())
+    }
+}

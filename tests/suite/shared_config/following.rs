@@ -1,0 +1,90 @@
+//! The commands that follow settings and services through a cache.
+
+use std::sync::mpsc::channel;
+
+use support::wire::opcode::{ADD_WATCH, GET_DATA};
+
+use super::{Place, Running, relay};
+
+/// Regression: with 1,000 keys, each change cost 4,004 requests.
+#[test]
+fn a_change_costs_one_request_however_many_znodes_there_are() {
+    let place = Place::new();
+    let mut session = place.session();
+    let instances: String = (0..1_000).map(|key| format!(r#" k{key}={{"address":"old{key}"}}"#)).collect();
+    place.output(&format!("config set /many{instances}"));
+    place.output("config set /few a=1");
+    place.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
+    place.write(
+        "service",
+        "{% set last = discover('/many')|last %}{{ last.address }} {{ '- z' if last.id != 'z' else '' }}\n",
+    );
+    for words in [
+        "config watch /many",
+        "discover watch /many",
+        "config render /many keys --to one --watch -- cat one",
+        "config render /few service --to two --watch -- cat two",
+    ] {
+        let (sender, requests) = channel();
+        let address = relay(&place, move |opcode, request| {
+            if request.windows(5).any(|bytes| bytes == b"/many") {
+                let _ = sender.send(opcode);
+            }
+        });
+        let running = Running::start(place.command(words).env("RINGKEEPER_CONNECT", address));
+        running.until("old999");
+        assert!(requests.try_iter().count() < 1_010, "{words}");
+        session.create("/many/z", br#"{"address":"created"}"#, 0).unwrap();
+        running.until("created");
+        session.set("/many/z", br#"{"address":"updated"}"#, -1).unwrap();
+        running.until("updated");
+        session.delete("/many/z", -1).unwrap();
+        running.until("- z");
+        assert_eq!(requests.try_iter().collect::<Vec<_>>(), [GET_DATA; 3], "{words}");
+    }
+}
+
+#[test]
+fn settings_are_followed_without_persistent_watches() {
+    let place = Place::new();
+    place.output("config set /all ready=1");
+    let address = relay(&place, |opcode, request| {
+        if opcode == ADD_WATCH {
+            request[4..8].copy_from_slice(&999_i32.to_be_bytes());
+        }
+    });
+    let running = Running::start(&mut place.command(&format!("config watch /c --defaults /all --server {address}")));
+    running.until("+ ready");
+    for (change, line) in [("a=1", "+ a=1"), ("a.b=2", "+ a.b=2"), ("a.b=3", "~ a.b=3"), ("--unset a.b", "- a.b")] {
+        place.output(&format!("config set /c {change}"));
+        running.until(line);
+    }
+}
+
+#[test]
+fn changes_are_printed_as_json() {
+    let place = Place::new();
+    let [settings, service] =
+        ["config", "discover"].map(|name| Running::start(&mut place.command(&format!("{name} watch /c --json"))));
+    for (words, change, value) in [
+        ("a={}", "added", r#""{}""#),
+        (r#"a={"port":1}"#, "changed", r#""{\"port\":1}""#),
+        ("--unset a", "removed", "null"),
+    ] {
+        place.output(&format!("config set /c {words}"));
+        settings.until(&format!(r#"{{"change":"{change}","key":"a","value":{value}}}"#));
+        service.until(&format!(r#"{{"change":"{change}","instance":{{"#));
+    }
+}
+
+#[test]
+fn a_setting_that_moves_to_the_defaults_is_never_missing() {
+    let place = Place::new();
+    place.output("config set /both host.a=1 all.b=1");
+    let running = Running::start(&mut place.command("config watch /both/host --defaults /both/all"));
+    running.until("+ b=1");
+    // The defaults take longer to read than the host's settings.
+    let others: String = (0..500).map(|key| format!(" all.k{key}=1")).collect();
+    place.output(&format!("config set /both all.a=2{others} --unset host.a"));
+    assert_eq!(running.until("a=2"), [""; 0]);
+}
