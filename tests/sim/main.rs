@@ -27,7 +27,8 @@ use sim::trace::{Detail, TAIL_LINES};
 const DETAILS: [(&str, Detail); 3] =
     [("none", Detail::Nothing), ("notes", Detail::Notes), ("messages", Detail::Messages)];
 
-const CLIENT_BUGS: [(&str, ClientBug); 3] = [
+const CLIENT_BUGS: [(&str, ClientBug); 4] = [
+    ("TornRead", ClientBug::TornRead),
     ("NoFencing", ClientBug::NoFencing),
     ("RepeatsBlindly", ClientBug::Session(InjectedClientBug::RepeatsBlindly)),
     ("WatchesTheParent", ClientBug::Session(InjectedClientBug::WatchesTheParent)),

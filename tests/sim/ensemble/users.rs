@@ -6,6 +6,7 @@
 //!
 //! Invariant: a client reports each action at the instant at which it performs it. A paused client does nothing.
 
+mod cache;
 pub mod checker;
 pub mod trial;
 pub mod user;
@@ -33,11 +34,15 @@ pub enum Recipe {
     Topic,
     /// A double barrier.
     Barrier,
+    /// A cache of znodes that the clients change together.
+    Cache,
+    /// A candidate that rejoins its election by itself.
+    Candidate,
 }
 
 impl Recipe {
     /// All recipes.
-    pub const ALL: [Recipe; 7] = [
+    pub const ALL: [Recipe; 9] = [
         Recipe::Lock,
         Recipe::Election,
         Recipe::Semaphore,
@@ -45,6 +50,8 @@ impl Recipe {
         Recipe::Queue,
         Recipe::Topic,
         Recipe::Barrier,
+        Recipe::Cache,
+        Recipe::Candidate,
     ];
 
     /// Returns how many clients may be in the critical section at the same time.
@@ -60,6 +67,8 @@ pub enum ClientBug {
     Session(InjectedClientBug),
     /// The protected resource accepts writes without checking their fencing token.
     NoFencing,
+    /// The client takes a plain read of a subtree for a consistent snapshot.
+    TornRead,
 }
 
 /// The configuration shared by all recipe clients.
@@ -122,6 +131,16 @@ pub enum RecipeEvent {
         /// The message's offset.
         offset: i64,
         /// The id in the message.
+        of: i64,
+    },
+    /// The client's cache has changed.
+    Cached {
+        /// The generation that each cached znode belongs to.
+        generations: Vec<i64>,
+    },
+    /// The client's election reports a leader.
+    SeesLeader {
+        /// The leader's fencing token.
         of: i64,
     },
     /// The client arrives at the barrier.

@@ -38,6 +38,8 @@ fn injected_bugs_are_detected() {
         (Recipe::Topic, blind),
         (Recipe::Topic, wrong_watch),
         (Recipe::Barrier, wrong_watch),
+        (Recipe::Cache, ClientBug::TornRead),
+        (Recipe::Candidate, blind),
     ] {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
         let profile = if mistake == blind { Profile::Elections } else { Profile::Partitions };

@@ -5,12 +5,13 @@ use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::trial::ProxyTrial;
 use sim::ensemble::trial::EnsembleTrial;
+use sim::ensemble::users::Recipe;
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::faults::Profile;
 use sim::run::assert_passes;
 
-fn recipes(profile: Profile) -> RecipeTrial {
-    RecipeTrial { recipe: None, profile, mistake: None }
+fn barrier(profile: Profile) -> RecipeTrial {
+    RecipeTrial { recipe: Some(Recipe::Barrier), profile, mistake: None }
 }
 
 #[test]
@@ -20,7 +21,7 @@ fn a_member_with_an_edited_list_does_not_elect_a_second_leader() {
 
 #[test]
 fn a_barrier_does_not_count_a_participant_again_in_its_next_session() {
-    assert_passes(&recipes(Profile::Elections), [51_100_366, 51_200_130, 51_200_626]);
+    assert_passes(&barrier(Profile::Elections), [51_100_366, 51_200_130, 51_200_626]);
 }
 
 #[test]
@@ -41,9 +42,9 @@ fn a_leader_hears_its_followers_while_it_closes_many_expired_sessions() {
 /// These and the following seeds failed because a check was wrong.
 #[test]
 fn a_client_may_pass_a_barrier_after_the_rest_of_its_group_has_gone() {
-    assert_passes(&recipes(Profile::Disks), [51_100_750]);
-    assert_passes(&recipes(Profile::Partitions), [51_200_470]);
-    assert_passes(&recipes(Profile::Wipes), [51_200_529]);
+    assert_passes(&barrier(Profile::Disks), [51_100_750]);
+    assert_passes(&barrier(Profile::Partitions), [51_200_470]);
+    assert_passes(&barrier(Profile::Wipes), [51_200_529]);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! - Lock, election and semaphore: the number of holders never exceeds the limit. Fencing tokens increase, so a write
 //!   from a certain holder is never rejected.
+//! - Candidate: in addition, no leader acts after a later one was reported.
+//! - Cache: a snapshot has whole transactions, and is never older than the client's previous one.
 //! - Counter: each value results from one increment. The final value includes all confirmed increments, and at most all
 //!   attempted ones.
 //! - Queue: one client works on an item at a time, and each item is completed once. No pushed item is lost.
@@ -10,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ClientBug, Recipe, RecipeEvent, RecipeSetup};
+use super::{ClientBug, Recipe, RecipeEvent, RecipeSetup, cache};
 use crate::ensemble::{Process, Report};
 use crate::faults::Crash;
 use crate::network::NodeId;
@@ -37,7 +39,7 @@ pub struct RecipeChecker {
     finished: Vec<bool>,
     /// The first and last time of each activity, keyed by item (0 for a lock or semaphore), fencing token and node.
     acts: BTreeMap<(i64, i64, NodeId), (Micros, Micros)>,
-    /// The highest fencing token that the protected resource has seen.
+    /// The highest fencing token that the protected resource has seen, or that an election has reported.
     fence: i64,
     /// The attempted puts, and whether each was confirmed.
     put: BTreeMap<i64, bool>,
@@ -51,6 +53,8 @@ pub struct RecipeChecker {
     places: Vec<BarrierPosition>,
     /// The times of client crashes. A crashed client still counts as present at the barrier until its session expires.
     died: Vec<Micros>,
+    /// The last generation in each client's cache.
+    cached: Vec<i64>,
 }
 
 impl RecipeChecker {
@@ -70,6 +74,7 @@ impl RecipeChecker {
             read: BTreeMap::new(),
             places: vec![BarrierPosition::Away; usage.users],
             died: Vec::new(),
+            cached: vec![0; usage.users],
         }
     }
 
@@ -118,6 +123,14 @@ impl RecipeChecker {
                     return Err(format!("topic: offset {offset} was read as {known:#x} and as {of:#x}"));
                 }
             }
+            RecipeEvent::SeesLeader { of } => self.fence = self.fence.max(of),
+            RecipeEvent::Cached { ref generations } => {
+                let (last, new) = (self.cached[user], generations.first().copied().unwrap_or(0));
+                if new < last || new > 0 && *generations != [new; cache::ZNODES] {
+                    return Err(format!("cache: n{node} has the generations {generations:?} after {last}"));
+                }
+                self.cached[user] = new;
+            }
             RecipeEvent::Arrives => self.on_arrival(user),
             RecipeEvent::Leaves => self.places[user] = BarrierPosition::Away,
             RecipeEvent::Enters => self.on_entry(at, node)?,
@@ -154,7 +167,7 @@ impl RecipeChecker {
     pub fn finish(&self, counted: i64, left: usize) -> Result<(), String> {
         let certain = self.put.values().filter(|is_done| **is_done).count();
         match self.usage.recipe {
-            Recipe::Lock | Recipe::Election | Recipe::Semaphore => self.check_exclusion(),
+            Recipe::Lock | Recipe::Election | Recipe::Candidate | Recipe::Semaphore => self.check_exclusion(),
             Recipe::Counter if (certain as i64..=self.put.len() as i64).contains(&counted) => Ok(()),
             Recipe::Counter => Err(format!(
                 "counting: the counter is {counted} after {certain} confirmed and {} attempted increments",
@@ -178,7 +191,7 @@ impl RecipeChecker {
                 // Completeness is not checked, because a message may have been published after the last read.
                 Ok(())
             }
-            Recipe::Barrier => Ok(()),
+            Recipe::Barrier | Recipe::Cache => Ok(()),
         }
     }
 

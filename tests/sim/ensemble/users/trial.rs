@@ -32,7 +32,8 @@ impl RecipeTrial {
     fn draw(&self, seed: u64) -> (Random, RunParams, RecipeSetup) {
         let mut random = Random::new(seed);
         let draw = EnsembleTrial { profile: self.profile }.draw(&mut random);
-        let recipe = self.recipe.unwrap_or_else(|| random.pick(&Recipe::ALL));
+        // The recipe is always drawn, so that naming it does not change the rest of the run.
+        let recipe = self.recipe.unwrap_or(random.pick(&Recipe::ALL));
         let usage = RecipeSetup { recipe, users: 2 + random.below(3), mistake: self.mistake };
         (random, draw, usage)
     }

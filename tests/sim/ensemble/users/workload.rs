@@ -10,13 +10,16 @@ use client::handle::Client;
 use futures_lite::future;
 use recipe::barrier::DoubleBarrier;
 use recipe::counter::{Counter, Form};
+use recipe::election::Leadership;
 use recipe::ephemerals::Ephemerals;
 use recipe::lock::{Lock, Mode};
 use recipe::queue::{PRIORITY, Queue};
 use recipe::semaphore::{Layout, Semaphore};
 use recipe::topic::{Retention, Topic};
+use recipe::view::{Depth, View, ZnodeChange};
+use recipe::{Cache, Election};
 
-use super::{ROOT, Recipe, RecipeEvent, RecipeSetup};
+use super::{ClientBug, ROOT, Recipe, RecipeEvent, RecipeSetup, cache};
 use crate::network::NodeId;
 
 /// The number of rounds that a client must complete after the last fault.
@@ -93,6 +96,8 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, told:
             Ok(())
         }
         Recipe::Topic => read(client, told).await,
+        Recipe::Cache => follow_cache(usage, client, told).await,
+        Recipe::Candidate => run_for_election(&Election::join(client, ROOT, &owner)?, client, told).await,
         Recipe::Barrier => {
             let barrier = DoubleBarrier::new(client, ROOT, usage.users as u32, &owner);
             told.record(RecipeEvent::Arrives);
@@ -120,7 +125,7 @@ async fn act(client: &Client, held: &Ephemerals, told: &EventSink) {
     };
     let ended = async {
         // Whatever the result, the lock is no longer certainly held.
-        let _ = held.in_danger(0).await;
+        let _ = held.until_at_risk(0).await;
     };
     future::or(pin!(ended), pin!(acts)).await;
     let is_sure =
@@ -146,7 +151,7 @@ async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
         told.record(RecipeEvent::Works { of, by });
     };
     let ended = async {
-        let _ = item.taken.in_danger(0).await;
+        let _ = item.taken.until_at_risk(0).await;
     };
     future::or(pin!(ended), pin!(works)).await;
     if client.random().is_multiple_of(4) {
@@ -171,5 +176,57 @@ async fn read(client: &Client, told: &EventSink) -> Outcome {
         told.record(RecipeEvent::Reads { offset: message.offset, of });
         offset = message.offset + 1;
     }
+    Ok(())
+}
+
+/// Keeps one cache until the faults have ended. After each write, waits until the cache has it.
+async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> Outcome {
+    let cached = Cache::start(client, ROOT, Depth::All).await?;
+    let (mut copy, mut is_last) = (cached.snapshot().view().clone(), false);
+    while !is_last {
+        is_last = sink.is_quiet.get();
+        let written = match cache::advance(client).await {
+            Err(ClientError::ConnectionLoss | ClientError::SessionExpired) => 0,
+            written => written?,
+        };
+        while cache::generations(&copy).into_iter().max().unwrap_or(0) < written {
+            for change in cached.changed().await.expect("a cache recovers from every fault") {
+                match change {
+                    ZnodeChange::Created(path, znode) | ZnodeChange::Updated(path, znode) => copy.0.insert(path, znode),
+                    ZnodeChange::Deleted(path, _) => copy.0.remove(&path),
+                };
+            }
+            if cached.snapshot().is_consistent() {
+                sink.record(RecipeEvent::Cached { generations: cache::generations(&copy) });
+            }
+        }
+        if usage.mistake == Some(ClientBug::TornRead) {
+            let read = View::read(client, ROOT, Depth::All, false).await?;
+            sink.record(RecipeEvent::Cached { generations: cache::generations(&read) });
+        }
+        sleep(client, 300).await;
+    }
+    Ok(())
+}
+
+/// Stays in the election until one term has lasted long enough, and reports each leader.
+async fn run_for_election(election: &Election, client: &Client, sink: &EventSink) -> Outcome {
+    let lead = |term: Leadership| async move {
+        let of = term.token();
+        for _ in 0..1 + client.random() % 20 {
+            assert_eq!(election.leader().map(|leader| leader.token), Some(of));
+            sink.record(RecipeEvent::InCriticalSection { of });
+            sink.record(RecipeEvent::Writes { of, is_sure: true });
+            sleep(client, 100).await;
+        }
+    };
+    let observe = async {
+        let mut leader = None;
+        loop {
+            leader = election.leader_changed(leader.as_ref()).await?;
+            leader.iter().for_each(|leader| sink.record(RecipeEvent::SeesLeader { of: leader.token }));
+        }
+    };
+    future::or(election.while_leader(lead), observe).await.expect("an election recovers from every fault");
     Ok(())
 }

@@ -1,0 +1,39 @@
+//! The znodes of the cache workload.
+//!
+//! Each transaction starts a new generation: it sets one znode, replaces another, and moves a third to a new name. All
+//! three hold the generation's number, so a missed or partly applied transaction is visible in any later snapshot.
+
+use client::{Client, ClientError, Code, CreateMode, Znode};
+use recipe::view::View;
+
+use super::ROOT;
+
+/// The number of znodes in a generation.
+pub const ZNODES: usize = 3;
+
+/// Tries to write the next generation. Returns the number of a generation that was certainly written, or 0.
+pub async fn advance(client: &Client) -> Result<i64, ClientError> {
+    let (set, replaced) = (format!("{ROOT}/set"), format!("{ROOT}/replaced"));
+    let current = client.get(&set, false).await?;
+    let old = current.as_ref().map_or(0, generation);
+    let (from, to, new) = (format!("{set}/{old}"), format!("{set}/{}", old + 1), (old + 1).to_string());
+    let (transaction, data, mode) = (client.transaction(), new.as_bytes(), CreateMode::Persistent);
+    let transaction = match current {
+        None => transaction.create(ROOT, b"", mode).create(&set, data, mode),
+        Some(_) => transaction.delete(&from, None).delete(&replaced, None).set_data(&set, data, None),
+    };
+    match transaction.create(&replaced, data, mode).create(&to, data, mode).commit().await {
+        // Another client has written it first.
+        Err(error) if error.is(Code::NoNode) || error.is(Code::NodeExists) => Ok(old),
+        written => written.map(|_| old + 1),
+    }
+}
+
+/// Returns the generation of each znode.
+pub fn generations(view: &View) -> Vec<i64> {
+    view.0.values().map(generation).collect()
+}
+
+fn generation(znode: &Znode) -> i64 {
+    String::from_utf8_lossy(&znode.data).parse().expect("all values are numbers")
+}
