@@ -13,6 +13,7 @@ pub(super) mod history;
 mod members;
 mod node;
 mod top;
+mod usage;
 
 use std::sync::LazyLock;
 
@@ -41,7 +42,7 @@ const PAGE_HEADER: &str = "ringkeeper-page";
 const MARKUP: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 /// The scripts, concatenated in this order into one module.
-const SCRIPTS: [&str; 11] = [
+const SCRIPTS: [&str; 14] = [
     include_str!("page/words.js"),
     include_str!("page/record.js"),
     include_str!("page/verdict.js"),
@@ -50,6 +51,9 @@ const SCRIPTS: [&str; 11] = [
     include_str!("page/plot.js"),
     include_str!("page/charts.js"),
     include_str!("page/lists.js"),
+    include_str!("page/usage.js"),
+    include_str!("page/json.js"),
+    include_str!("page/recipes.js"),
     include_str!("page/tree.js"),
     include_str!("page/changes.js"),
     include_str!("page/main.js"),

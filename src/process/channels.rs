@@ -34,6 +34,19 @@ pub struct NodeView {
     pub children: Vec<(Box<str>, Option<Stat>)>,
     /// Whether more matching children follow.
     pub has_more: bool,
+    /// The first children by sequence number and then by name, whatever the query's filters are.
+    pub previews: Vec<ChildPreview>,
+}
+
+/// A child, with enough of its data for the web page to recognize a lock's contender or a service instance.
+#[derive(Clone, Debug)]
+pub struct ChildPreview {
+    /// The child's name.
+    pub name: Box<str>,
+    /// Its Stat, or `None` if the caller may not read the child.
+    pub stat: Option<Stat>,
+    /// The beginning of its data, if the child is ephemeral or the data starts like a JSON object.
+    pub data: Option<Vec<u8>>,
 }
 
 /// The request channels that serve backups.

@@ -2,6 +2,8 @@
 //! becomes markup.
 
 mod charts;
+mod recipes;
+mod states;
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -81,7 +83,7 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     ensemble.kill(other);
     wait_for_headline(
         &mut browser,
-        &["No leader since ", ". Writes are unavailable. 1 of 3 voting members is responding."],
+        &["has had no leader since ", ". It serves no clients. 1 of 3 voting members is responding."],
     );
 
     ensemble.restart(leader);

@@ -74,7 +74,7 @@ const CHARTS = [
   {
     id: 'requests',
     title: 'Requests',
-    view: (source) => ({ series: byMember(source, 'requests'), format: count, scale: 'linear', caption: 'Client requests per second.' }),
+    view: (source) => ({ series: byMember(source, 'requests'), format: count, scale: 'linear', caption: 'Requests per second, including monitoring commands.' }),
   },
   {
     id: 'commits',
@@ -127,7 +127,7 @@ const GAPS = [
 const whyMissing = (members) => GAPS.flatMap(([applies, note]) => (members.some(applies) ? note(list(members.filter(applies).map(nameOf))) : []));
 
 /**
- * Returns the rows of the last `lengthMs`, and the elections among them.
+ * Returns the rows of the last `lengthMs`, and the outages and changes of the leader among them.
  * @param {Recording} recording
  * @param {number} lengthMs
  * @returns {Period}
@@ -138,15 +138,14 @@ function periodOf(recording, lengthMs) {
   const samples = recording.rows.map((_, row) => ({ row, from: Math.max(start, at(row, 'at_ms') - at(row, 'took_ms')), to: at(row, 'at_ms') }))
     .filter(({ to }) => to > start);
   // The first election after a start is not an outage.
-  const outages = samples.filter(({ row }) => at(row, 'has_served')).flatMap(({ row, from, to }) => {
-    const began = recording.roleBegan(row);
-    // `unserved_ms` is reported only after an outage ends.
-    if (!at(row, 'serves')) return { from: Math.max(from, began), to };
-    return at(row, 'unserved_ms') ? { from: began - at(row, 'unserved_ms'), to: began } : [];
-  });
-  const elections = samples.filter(({ row }) => row > 0 && at(row, 'epoch') !== at(row - 1, 'epoch')).map(({ row }) => ({
-    at: recording.roleBegan(row),
-    text: recording.at(row, 'leader') === null ? 'election' : `server ${at(row, 'leader')} elected`,
+  const terms = recording.terms.filter((term) => term.cause !== 'start' && term.at_ms >= (samples[0]?.from ?? Infinity));
+  const ended = terms.filter(({ cause }) => cause !== 'handover').map(({ at_ms: to, waited_ms: waited }) => ({ from: to - waited, to }));
+  const sampled = samples.filter(({ row }) => at(row, 'has_served') && !at(row, 'serves'));
+  const outages = [...ended, ...sampled.map(({ row, from, to }) => ({ from: Math.max(from, recording.roleBegan(row)), to }))];
+  const elections = terms.filter(({ cause }) => cause !== 'rejoin').map((term) => ({
+    at: term.at_ms,
+    // A server that was cut off learns of an election late, so the label does not claim the election's time.
+    text: term.cause === 'handover' ? `transfer to ${term.leader}` : `leader: server ${term.leader}`,
   }));
   return { samples, outages, elections };
 }

@@ -9,10 +9,10 @@ use std::str::FromStr;
 
 use client::survey::ServerStats;
 use ids::Zxid;
-use metrics::families::{self, line};
+use metrics::families;
+use status::report;
 use status::roles::Mode;
 use status::status_report::StatusReport;
-use status::{mntr, report};
 
 /// Two consecutive readings of a member.
 pub struct Readings<'r> {
@@ -60,13 +60,10 @@ impl Readings<'_> {
 
 /// Returns the reading of this server.
 pub fn own_reading(status: &StatusReport) -> ServerStats {
-    let mut metrics = String::new();
-    line(&mut metrics, "", "uptime", status.uptime_ms);
+    let mut metrics = status.gauges.clone();
     families::write_mntr(&status.metrics, &mut metrics);
-    if let Some(ensemble) = &status.replica.ensemble {
-        mntr::ensemble(&mut metrics, ensemble, status.metrics.proposals);
-    }
-    let stats = ServerStats::read(&report::srvr(&status.summary), &metrics, "");
+    let mut stats = ServerStats::read(&report::srvr(&status.summary), &metrics, "");
+    stats.refusal = (metric(&stats, "draining") == Some(1)).then(|| "draining".to_owned());
     if status.mode == Mode::Idle { ServerStats { mode: String::new(), ..stats } } else { stats }
 }
 

@@ -23,7 +23,7 @@ use proto::VERSION_TEXT;
 use runtime::clock::Now;
 use serde_json::{Map, Value, json};
 use status::command::FourLetterCommand;
-use status::roles::{FrontendStatus, Mode};
+use status::roles::{FrontendStatus, Mode, TermCause, TermStart};
 use status::status_report::StatusReport;
 use status::top::TopSamples;
 use tokio::sync::Notify;
@@ -31,6 +31,7 @@ use tokio::time::timeout;
 
 use super::members::{self, MemberRow, PolledMembers, Reading};
 use super::top::TopWindow;
+use super::usage::{self, UsageMeter};
 use crate::{AdminState, peers, query_status};
 
 /// Poll interval while the page is not open.
@@ -130,6 +131,7 @@ pub struct PageHistory {
     opened: Notify,
     /// Notified after each poll.
     polled: Notify,
+    usage: UsageMeter,
 }
 
 #[derive(Default)]
@@ -146,6 +148,10 @@ struct State {
     last_request: Option<Instant>,
     members: PolledMembers,
     top: TopWindow,
+    /// When `report` arrived (wall clock, ms).
+    report_at_ms: i64,
+    /// The scrubber's state, as of `report`.
+    scrubber: &'static str,
 }
 
 struct Row {
@@ -209,7 +215,8 @@ impl PageHistory {
             "kept_ms": RETENTION_MS,
             "silent_since_ms": state.silent_since_ms,
             "warnings": recent::warnings_count(),
-            "server": state.report.as_ref().map(|report| server(report, state.uptime)),
+            "server": state.report.as_ref().map(|report| server(config, report, &state)),
+            "usage": self.usage.latest(),
             "members": state.report.as_ref().map(|report| members::all(config, report, &state.members)),
             "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members)),
             "names": names.collect::<Vec<_>>(),
@@ -229,17 +236,35 @@ fn serves(report: &StatusReport) -> bool {
     !matches!(report.mode, Mode::Idle | Mode::ReadOnly)
 }
 
-fn server(report: &StatusReport, uptime: Duration) -> Value {
+fn terms(report: &StatusReport) -> &[TermStart] {
+    report.replica.ensemble.as_ref().map_or(&[], |ensemble| &ensemble.terms)
+}
+
+fn term(TermStart { at, leader, waited_ms, cause }: &TermStart) -> Value {
+    let cause = match cause {
+        TermCause::Start => "start",
+        TermCause::Handover => "handover",
+        TermCause::Election => "election",
+        TermCause::Rejoin => "rejoin",
+    };
+    json!({ "at_ms": at.to_i64(), "leader": leader.map(Sid::to_u64), "waited_ms": waited_ms, "cause": cause })
+}
+
+fn server(config: &Config, report: &StatusReport, state: &State) -> Value {
     let ensemble = report.replica.ensemble.as_ref();
     json!({
         "mode": report.mode.name(),
         "version": VERSION_TEXT.split(',').next(),
-        "uptime_ms": uptime.as_millis() as u64,
+        "uptime_ms": state.uptime.as_millis() as u64,
         "zxid": report.summary.zxid.to_string(),
         "has_room": report.replica.has_room,
         "quorum_size": ensemble.map(|ensemble| ensemble.quorum_size),
         "leader": ensemble.and_then(|ensemble| ensemble.leader).map(|leader| leader.to_u64()),
         "epoch": ensemble.map(|ensemble| ensemble.epoch),
+        "leaderless_since_ms": ensemble.and_then(|ensemble| ensemble.leaderless_for_ms).map(|ms| state.report_at_ms - ms),
+        "leader_serves": config.membership.as_ref().is_none_or(|membership| membership.leader_serves),
+        "terms": terms(report).iter().map(term).collect::<Value>(),
+        "scrubber": state.scrubber,
     })
 }
 
@@ -250,9 +275,13 @@ pub async fn poll_server(admin: Arc<AdminState>) {
     let mut before: Option<(Instant, Metrics)> = None;
     loop {
         let began = Instant::now();
+        if record.is_open() {
+            record.usage.refresh(&admin.config);
+        }
         // All members are read at the same time, so that their figures and zxids can be compared.
         let others = tokio::spawn(members::poll(record.members_to_poll(&admin.config)));
-        let report = query_status(&admin, FourLetterCommand::Page).await;
+        // A missing part has default values, which would read as a full disk and no leader.
+        let report = query_status(&admin, FourLetterCommand::Page).await.filter(|report| report.is_complete);
         let now = Now::read();
         let mut readings = others.await.unwrap_or_default();
         {
@@ -263,7 +292,8 @@ pub async fn poll_server(admin: Arc<AdminState>) {
                     report.frontends.iter_mut().for_each(|frontend| seen.merge(mem::take(&mut frontend.seen)));
                     state.top.add(seen, now.instant);
                     readings.push(Reading::own(&admin.config, &report, now));
-                    let members = state.members.record_round(readings);
+                    let was_handed_over = terms(&report).last().is_some_and(|term| term.cause == TermCause::Handover);
+                    let members = state.members.record_round(readings, was_handed_over);
                     if let Some((then, metrics)) = &before {
                         state.add(&report, metrics, members, now.instant - *then, now.wall.to_i64());
                     }
@@ -271,6 +301,8 @@ pub async fn poll_server(admin: Arc<AdminState>) {
                     state.has_served |= serves(&report);
                     state.uptime = now.instant - started;
                     state.silent_since_ms = None;
+                    state.report_at_ms = now.wall.to_i64();
+                    state.scrubber = usage::scrubber(&admin);
                     state.report = Some(report);
                 }
                 None => drop(state.silent_since_ms.get_or_insert(now.wall.to_i64())),

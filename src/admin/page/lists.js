@@ -3,6 +3,9 @@
 /** Error message, set once the server rejects the credentials. Requests then stop, because each would prompt for a password. */
 let rejection = '';
 
+/** An error that the server has responded with. */
+class Refusal extends Error {}
+
 /**
  * Requests `/page/NAME` and returns the JSON response. Uses POST if `request` is given.
  * @template T
@@ -16,7 +19,7 @@ async function ask(name, request) {
   // fetch refuses a relative URL if the page's own URL contains a password.
   const answer = await fetch(`${location.origin}/page/${name}`, { signal: AbortSignal.timeout(PATIENCE_MS), ...(request ? post : {}) });
   if (answer.status === 401) rejection = 'The server no longer accepts your credentials. Reload the page to log in again.';
-  if (!answer.ok) throw new Error(await answer.text());
+  if (!answer.ok) throw new Refusal(await answer.text());
   return answer.json();
 }
 
@@ -60,7 +63,7 @@ async function showWarnings(total) {
   const warnings = await ask('warnings');
   warningsSeen = total;
   const rows = warnings.reverse().map(({ at_ms: at, is_error: isError, text }) => [
-    { text: clock(at), className: 'quiet' },
+    { text: moment(at), className: 'quiet' },
     { text: isError ? 'error' : 'warning', className: isError ? 'error' : 'warn' },
     { text },
   ]);
@@ -100,7 +103,7 @@ async function showConnections() {
   /** @type {{ total: number, connections: Connection[] }} */
   const { total, connections } = await ask('connections');
   const text = total > connections.length ? `Showing ${count(connections.length)} of ${count(total)} connections, ordered by outstanding requests, then by total requests.` : '';
-  say(find('#connections p', HTMLElement), text);
+  say(find('#connections p', HTMLElement), `As of ${date(Date.now())}. ${text}`);
   fill(find('#connections tbody', HTMLElement), connections.map((connection) => [
     { text: connection.peer, className: 'code' },
     { text: connection.session ?? NONE, className: 'code quiet' },

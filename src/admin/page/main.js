@@ -2,8 +2,8 @@
 
 /** Interval between status polls, in ms. */
 const PAUSE_MS = 1000;
-/** Refresh interval of the top clients and paths, in ms. These lists cover a whole minute, so they change slowly. */
-const HEAVIEST_PAUSE_MS = 5000;
+/** Refresh interval of the top clients and paths, which cover a whole minute, and of the settings, in ms. */
+const SLOW_PAUSE_MS = 5000;
 /** Request timeout, in ms. */
 const PATIENCE_MS = 3000;
 
@@ -26,9 +26,10 @@ function identify(server, id) {
 function show(told) {
   const { server, members } = told;
   recording.add(told);
-  judge(headline(told), remarks(recording));
+  judge(headline(told), remarks(told, recording));
   if (server) identify(server, members?.find((member) => member.is_here)?.id);
   showMembers(told, recording);
+  showUsage(told);
   charts.show(recording, members ?? []);
   find('#change', HTMLElement).hidden = !told.is_writable;
   // On failure, the next poll retries.
@@ -43,17 +44,20 @@ async function look() {
   try {
     show(await ask(`now?since=${recording.last}`));
     silentSince = null;
-  } catch {
+  } catch (error) {
+    // A restarted server may have as many warnings as before, but other ones.
+    warningsSeen = -1;
     silentSince ??= Date.now();
-    const text = `This server has not responded since ${clock(silentSince)}. The data below is stale. Retrying automatically.`;
+    const cause = error instanceof Refusal ? `This server refuses the page's requests: ${error.message.trim()}` : `This server has not responded since ${moment(silentSince)}`;
+    const text = `${cause}. The data below is stale. Retrying automatically.`;
     judge({ level: 'bad', text: rejection || text }, []);
   }
   setTimeout(look, Math.max(0, PAUSE_MS - (performance.now() - began)));
 }
 
 look();
-whileSeen('#heaviest', showHeaviest, HEAVIEST_PAUSE_MS);
-whileSeen('#settings', showSettings);
+whileSeen('#heaviest', showHeaviest, SLOW_PAUSE_MS);
+whileSeen('#settings', showSettings, SLOW_PAUSE_MS);
 const connections = find('#connections details', HTMLDetailsElement);
 connections.addEventListener('toggle', () => {
   // Ignore the error: the headline already reports an unresponsive server.

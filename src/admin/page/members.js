@@ -7,7 +7,7 @@ const MODES = {
   observer: 'observer',
   standalone: 'standalone',
   'read-only': 'read-only (no leader)',
-  '': 'looking for a leader',
+  '': 'not serving',
 };
 
 /** The number of colors for members in the style sheet. Further members repeat them with dashed lines. */
@@ -23,10 +23,21 @@ const memberColor = (index) => `member-${index % MEMBER_COLORS}${index < MEMBER_
  * @param {Member} member
  * @returns {Cell}
  */
-function stateCell({ mode, problem, state }) {
+function stateCell(member) {
+  const { text, className = '' } = roleCell(member);
+  return member.is_draining ? { text: `${text}, draining`, className: className === 'bad' ? 'bad' : 'warn' } : { text, className };
+}
+
+/**
+ * @param {Member} member
+ * @returns {Cell}
+ */
+function roleCell(member) {
+  const { mode, problem, state } = member;
+  if (isHealing(member)) return { text: 'healing', className: 'bad' };
   if (problem !== undefined) return { text: `not responding: ${problem}`, className: 'bad' };
   if (state === 'down') return { text: 'not connected to the leader', className: 'bad' };
-  if (mode === undefined) return { text: state === undefined ? NONE : 'follower', className: 'quiet' };
+  if (mode === undefined) return { text: state === undefined ? NONE : member.is_observer ? 'observer' : 'follower', className: 'quiet' };
   return { text: MODES[mode] ?? mode, className: mode === '' || mode === 'read-only' ? 'bad' : '' };
 }
 
@@ -50,29 +61,29 @@ function behindCell({ mode, state, zxid, lag, lag_ms: lagMs, lag_zxids: lagZxids
 }
 
 /**
- * Formats the time at which a member took its role. The date is included after a day.
- * @param {number} ms
- * @param {number} now
+ * Formats a figure of `srvr`. Another member reports none while it is not serving.
+ * @param {Member} member
+ * @param {'outstanding' | 'connections'} name
  */
-const roleSince = (ms, now) => (now - ms < 86_400_000 ? clock(ms) : date(ms));
+const reported = (member, name) => (member.mode || member.is_here ? known(member[name], count) : NONE);
 
 /**
  * @param {Told} told
  * @param {Recording} recording
  */
-function showMembers({ members, clock_ms: now }, recording) {
+function showMembers({ members }, recording) {
   const last = recording.rows.length - 1;
   const commits = recording.at(last, 'commits') ?? 0;
   const rows = (members ?? []).map((member, at) => [
     { text: `${member.id ?? NONE}`, className: memberColor(at), isHead: true },
     stateCell(member),
-    { text: known(member.since_ms, (ms) => roleSince(ms, now)), className: 'quiet' },
+    { text: known(member.since_ms, moment), className: 'quiet' },
     behindCell(member, members ?? [], commits),
     { text: known(member.requests, count), className: 'number' },
-    { text: known(member.outstanding, count), className: 'number' },
-    { text: known(member.connections, count), className: 'number' },
+    { text: reported(member, 'outstanding'), className: 'number' },
+    { text: reported(member, 'connections'), className: 'number' },
     { text: member.address ?? NONE, className: 'code' },
-    { text: member.version ?? NONE, className: 'quiet' },
+    { text: member.version || NONE, className: 'quiet' },
   ]);
   const body = find('#members tbody', HTMLElement);
   fill(body, rows);

@@ -28,6 +28,19 @@ const REQUESTS_PER_READING: u64 = 2;
 /// A reported start time varies with the delay of the response. A change below this many ms is ignored.
 const SINCE_JITTER_MS: u64 = 1000;
 
+/// The values of `mntr` that the page displays as they are.
+const DISPLAYED_METRICS: [&str; 9] = [
+    "data_memory_bytes",
+    "data_memory_limit_bytes",
+    "connection_memory_bytes",
+    "connection_memory_limit_bytes",
+    "log_has_room",
+    "self_heal_waiting",
+    "self_heal_count",
+    "scrub_last_pass_time_seconds",
+    "scrub_damaged_files_count",
+];
+
 /// One attempt to read a member.
 pub struct Reading {
     sid: Sid,
@@ -106,8 +119,9 @@ pub fn row_names() -> impl Iterator<Item = &'static str> {
 
 impl PolledMembers {
     /// Records a round of readings, and returns the figures of the members that reported any. Members without a
-    /// reading are forgotten.
-    pub fn record_round(&mut self, readings: Vec<Reading>) -> Vec<MemberRow> {
+    /// reading are forgotten. `was_handed_over` is whether the latest change of the leader was a handover, through which
+    /// the other members keep their roles.
+    pub fn record_round(&mut self, readings: Vec<Reading>, was_handed_over: bool) -> Vec<MemberRow> {
         // A deposed leader may not know that it was replaced.
         let leaders = readings.iter().filter(|reading| reading.mode() == Some("leader"));
         let leader = leaders.max_by_key(|reading| reading.serving().map(|stats| stats.zxid));
@@ -123,14 +137,14 @@ impl PolledMembers {
                 rows.push((reading.sid, values.map(|value| Some((value? * 10.0).round() / 10.0)).collect()));
             }
             let rate = two.and_then(|two| two.requests()).map(f64::round);
-            let since_ms = since_ms(&reading, last, has_new_leader);
+            let since_ms = since_ms(&reading, last, has_new_leader && !was_handed_over);
             self.last.insert(reading.sid, LastPoll { reading, since_ms, rate, lag });
         }
         rows
     }
 }
 
-fn since_ms(reading: &Reading, last: Option<&LastPoll>, has_new_leader: bool) -> Option<i64> {
+fn since_ms(reading: &Reading, last: Option<&LastPoll>, had_election: bool) -> Option<i64> {
     let now_ms = reading.at.wall.to_i64();
     // In `mntr`, the uptime is the time in the current role.
     if let Some(uptime_ms) = reading.answer.as_ref().ok().and_then(|stats| metric::<i64>(stats, "uptime")) {
@@ -139,7 +153,7 @@ fn since_ms(reading: &Reading, last: Option<&LastPoll>, has_new_leader: bool) ->
         return known.or(Some(reported));
     }
     let last = last?;
-    let has_changed = last.reading.mode() != reading.mode() || has_new_leader && reading.serving().is_some();
+    let has_changed = last.reading.mode() != reading.mode() || had_election && reading.serving().is_some();
     if has_changed { Some(now_ms) } else { last.since_ms }
 }
 
@@ -202,6 +216,9 @@ pub fn all(config: &Config, report: &StatusReport, heard: &PolledMembers) -> Val
             member["state"] = json!(status.state.name());
             member["lag_ms"] = json!(status.lag_ms);
             member["lag_zxids"] = json!(status.lag_zxids);
+            if member.get("is_draining").is_none() {
+                member["is_draining"] = json!(status.priority.is_some_and(|priority| priority < 0));
+            }
         }
         member
     });
@@ -221,6 +238,8 @@ fn polled(LastPoll { reading, since_ms, rate, lag }: &LastPoll) -> Value {
             "outstanding": stats.outstanding,
             "requests": rate,
             "version": stats.version,
+            "is_draining": stats.is_draining(),
+            "metrics": Value::from_iter(DISPLAYED_METRICS.map(|name| (name, metric::<f64>(stats, name)))),
             "is_mntr_denied": reading.is_mntr_denied,
             "lacks_stages": !stats.monitored.is_empty() && !stats.monitored.contains_key("cnt_stage_sync_us"),
         }),
@@ -243,7 +262,7 @@ mod tests {
             is_here: false,
             is_mntr_denied: false,
         });
-        heard.record_round(readings.collect());
+        heard.record_round(readings.collect(), false);
         heard.last.values().map(polled).collect()
     }
 

@@ -6,7 +6,7 @@
 //! Invariant: ACLs are checked against the caller's identities and the user entered in the form, but never against an
 //! IP address.
 
-use process::channels::{NodeQuery, NodeView};
+use process::channels::{ChildPreview, NodeQuery, NodeView};
 use security::auth::{AuthOutcome, authenticate};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -76,7 +76,12 @@ fn node(shown: &NodeView) -> Value {
         "acl": shown.acl.iter().map(entry).collect::<Vec<_>>(),
         "children": shown.children.iter().map(child).collect::<Vec<_>>(),
         "has_more": shown.has_more,
+        "previews": shown.previews.iter().map(preview).collect::<Vec<_>>(),
     })
+}
+
+fn preview(child: &ChildPreview) -> Value {
+    json!({ "name": child.name, "stat": child.stat.as_ref().map(stat_json), "data": child.data.as_deref().map(data) })
 }
 
 fn stat_json(stat: &Stat) -> Value {

@@ -6,6 +6,8 @@
  * @property {string} [address]
  * @property {boolean} [is_observer]
  * @property {boolean} [is_here]
+ * @property {boolean} [is_draining]
+ * @property {Record<string, number | null>} [metrics] some values of `mntr`, by name
  * @property {string} [mode] empty while the member is not serving clients
  * @property {string} [problem] why the last poll of the member failed
  * @property {boolean} [cannot_be_asked] the server list has no distinct client address for the member
@@ -33,6 +35,18 @@
  * @property {number | null} quorum_size
  * @property {number | null} leader
  * @property {number | null} epoch
+ * @property {number | null} leaderless_since_ms
+ * @property {boolean} leader_serves this server's setting `leaderServes`
+ * @property {Term[]} terms
+ * @property {'disabled' | 'running' | 'waiting'} scrubber
+ */
+
+/**
+ * @typedef {object} Term the moment at which this server began to serve under a leader
+ * @property {number} at_ms
+ * @property {number | null} leader
+ * @property {number} waited_ms the time without a leader before it
+ * @property {'start' | 'handover' | 'election' | 'rejoin'} cause
  */
 
 /**
@@ -43,6 +57,7 @@
  * @property {number | null} silent_since_ms
  * @property {number} warnings number logged since the server started
  * @property {State | null} server
+ * @property {Usage | null} usage
  * @property {Member[] | null} members
  * @property {boolean} is_at_the_edge whether losing one more member could break the quorum
  * @property {string[]} names
@@ -63,9 +78,11 @@ class Recording {
   memberRows = [];
   /** @type {string[]} */
   memberNames = [];
+  /** @type {Term[]} */
+  terms = [];
 
   /** @param {Told} told */
-  add({ names, rows, member_names: memberNames, member_rows: memberRows, kept_ms: keptMs, clock_ms: now }) {
+  add({ server, names, rows, member_names: memberNames, member_rows: memberRows, kept_ms: keptMs, clock_ms: now }) {
     this.columns = new Map(names.map((name, column) => [name, column]));
     this.memberNames = memberNames;
     const newest = this.at(this.rows.length - 1, 'at_ms') ?? 0;
@@ -75,6 +92,8 @@ class Recording {
     this.memberRows.push(...memberRows.filter(isNew));
     const first = this.rows.findIndex((row) => (row[column] ?? 0) >= now - keptMs);
     for (const all of [this.rows, this.memberRows]) all.splice(0, first < 0 ? all.length : first);
+    const unseen = (server?.terms ?? []).filter((term) => !this.terms.some((seen) => seen.at_ms === term.at_ms));
+    this.terms = [...this.terms, ...unseen].filter((term) => term.at_ms >= now - keptMs);
   }
 
   /** The number of the last row. The page sends it with each poll, and the server returns only newer rows. */

@@ -26,6 +26,7 @@
  * @property {{ perms: string, scheme: string, id: string }[]} acl
  * @property {{ name: string, stat: Figures | null }[]} children
  * @property {boolean} has_more
+ * @property {Preview[]} previews
  */
 
 const TREE = '#tree=';
@@ -107,6 +108,7 @@ class Tree {
     const { stat, data, acl, children, has_more: hasMore } = shown;
     this.showAbove();
     this.shown = shown;
+    showRecipe(shown);
     const body = find('#children tbody', HTMLElement);
     find('#children', HTMLElement).hidden = !children.length;
     fill(body, children.map(({ name, stat: child }) => [
@@ -126,9 +128,12 @@ class Tree {
     more.hidden = !hasMore;
     const place = after ? `after ${after}` : 'in name order';
     say(more, `Next page (after ${this.last})`);
-    say(find('#summary', HTMLElement), `${count(stat.children)} children${hasMore || after ? `, showing ${children.length} ${place}` : ''}. ${
-      data ? `${count(stat.length)} bytes of data${data.length < stat.length ? `, showing the first ${count(data.length)}` : ''}` : 'No data'}.`);
-    say(find('#data', HTMLElement), data?.text ?? dump(data?.hex ?? ''));
+    const json = parseJson(shown) && indentJson(data?.text ?? '');
+    const listed = children.length < stat.children ? `, showing ${children.length} ${place}` : '';
+    const form = data && data.length < stat.length ? `, showing the first ${count(data.length)}` : json ? ', formatted as JSON' : '';
+    const stored = data ? `${counted(stat.length, 'byte')} of data${form}` : 'No data';
+    say(find('#summary', HTMLElement), `${counted(stat.children, 'child', 'children')}${listed}. ${stored}. As of ${date(Date.now())}.`);
+    say(find('#data', HTMLElement), json ?? data?.text ?? dump(data?.hex ?? ''));
     fill(find('#facts tbody', HTMLElement), [
       ['created', `${date(stat.ctime)}, zxid ${stat.czxid}`],
       ['modified', `${date(stat.mtime)}, zxid ${stat.mzxid}, version ${stat.version}`],

@@ -14,6 +14,22 @@ const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
  */
 const list = (names) => (names.length < 2 ? names.join() : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`);
 
+/** @param {{ mode?: string }} server */
+const hasLeader = ({ mode = '' }) => ['leader', 'follower', 'observer'].includes(mode);
+
+/** @param {Member} member */
+const isHealing = ({ metrics }) => metrics?.self_heal_waiting === 1;
+
+/** @type {[text: string, applies: (member: Member) => boolean | undefined][]} What keeps a member from serving, worst first. */
+const CONDITIONS = [
+  ['not responding', ({ problem }) => problem !== undefined],
+  ['not connected to the leader', ({ state, mode }) => state === 'down' || mode === 'read-only' || mode === 'standalone'],
+  ['not serving clients', ({ mode }) => mode === ''],
+  ['out of disk space', ({ metrics }) => metrics?.log_has_room === 0],
+  ['not in sync', ({ state }) => state === 'lagging'],
+  ['draining', (member) => member.is_draining],
+];
+
 /**
  * Returns the headline for the most serious current condition.
  * @param {Told} told
@@ -21,49 +37,78 @@ const list = (names) => (names.length < 2 ? names.join() : `${names.slice(0, -1)
  */
 function headline({ server, members, silent_since_ms: silentSince, is_at_the_edge: isAtTheEdge }) {
   if (!server || !members) return { level: 'warn', text: 'The server is starting.' };
-  if (silentSince !== null) return { level: 'bad', text: `This server has not reported its status since ${clock(silentSince)}. It is hung or overloaded.` };
-  if (!server.has_room) return { level: 'bad', text: 'The disk is full. Writes are rejected.' };
-  if (server.mode === 'standalone') return { level: '', text: 'This server is running in standalone mode.' };
-  const missing = members.filter((member) => member.problem !== undefined || member.state === 'down');
-  const leader = members.find((member) => member.mode === 'leader');
-  if (!leader && server.leader === null) {
-    const there = members.filter((member) => !member.is_observer && !missing.includes(member)).length;
-    const since = members.find((member) => member.is_here)?.since_ms;
-    return { level: 'bad', text: `No leader${typeof since === 'number' ? ` since ${clock(since)}` : ''}. Writes are unavailable. ${there} of ${server.quorum_size} voting members ${there === 1 ? 'is' : 'are'} responding.` };
-  }
-  const leads = `Server ${leader?.id ?? server.leader} is the leader`;
-  if (server.mode === 'leaderelection') return { level: 'bad', text: `${leads}. This server is not serving clients yet.` };
-  if (missing.length) {
-    const risk = isAtTheEdge ? ' If one more member fails, writes may become unavailable.' : '';
-    return { level: 'warn', text: `${leads}. ${capital(list(missing.map(nameOf)))} ${missing.length > 1 ? 'are' : 'is'} not responding.${risk}` };
-  }
-  const late = members.filter((member) => member.mode === '' || member.state === 'lagging');
-  if (late.length) return { level: 'warn', text: `${leads}. ${capital(list(late.map(nameOf)))} ${late.length > 1 ? 'are' : 'is'} not in sync.` };
-  const unknown = members.filter((member) => member.cannot_be_asked && member.state === undefined);
-  if (unknown.length) {
-    return { level: '', text: `${leads}. ${capital(list(unknown.map(nameOf)))} cannot be queried: the server list has no distinct client address for ${unknown.length > 1 ? 'them' : 'it'}.` };
-  }
-  const isWhole = members.every((member) => member.mode !== undefined || member.state !== undefined);
-  return { level: '', text: isWhole ? `${leads}. All ${members.length} members are serving.` : `${leads}.` };
+  if (silentSince !== null) return { level: 'bad', text: `This server has not reported its status since ${moment(silentSince)}. It is hung or overloaded.` };
+  const here = members.find((member) => member.is_here) ?? {};
+  if (!server.has_room) return { level: 'bad', text: "This server's disk is full. It cannot store writes." };
+  if (isHealing(here)) return { level: 'bad', text: "This server's data is damaged. It serves no clients until it has healed from a leader." };
+  if (server.mode !== 'standalone') return hasLeader(server) ? ensembleHeadline(server, members, isAtTheEdge) : { level: 'bad', text: leaderlessText(server, members) };
+  return here.is_draining ? { level: 'warn', text: 'This server is draining. It refuses new clients.' } : { level: '', text: 'This server is running in standalone mode.' };
 }
 
 /**
- * Returns notes about paused connections and recent periods without a leader.
+ * Describes a server without a leader. The members that it cannot reach may have one.
+ * @param {State} server
+ * @param {Member[]} members
+ */
+function leaderlessText({ mode, leaderless_since_ms: since, quorum_size: voterCount }, members) {
+  const serves = mode === 'read-only' ? 'It serves only reads.' : 'It serves no clients.';
+  const own = `This server has had no leader${since === null ? '' : ` since ${moment(since)}`}. ${serves}`;
+  const leader = members.find((member) => member.mode === 'leader');
+  if (leader) return `${own} Server ${leader.id} reports that it is the leader.`;
+  const voters = members.filter((member) => !member.is_observer);
+  if (voters.some((member) => member.mode === undefined && member.problem === undefined)) return own;
+  const there = voters.filter((member) => member.mode !== undefined).length;
+  return `${own} ${there} of ${voterCount} voting members ${there === 1 ? 'is' : 'are'} responding.`;
+}
+
+/**
+ * Describes the ensemble of a server that has a leader.
+ * @param {State} server
+ * @param {Member[]} members
+ * @param {boolean} isAtTheEdge
+ * @returns {Remark}
+ */
+function ensembleHeadline(server, members, isAtTheEdge) {
+  // Members keep their modes during a handover.
+  if (server.leader === null || server.leaderless_since_ms !== null) return { level: '', text: 'Leadership is being transferred.' };
+  const leads = `Server ${server.leader} is the leader.`;
+  const problems = CONDITIONS.flatMap(([text], at) => {
+    const names = members.filter((member) => CONDITIONS.findIndex(([, applies]) => applies(member)) === at).map(nameOf);
+    return names.length ? `${capital(list(names))} ${names.length > 1 ? 'are' : 'is'} ${text}.` : [];
+  });
+  const unknown = members.filter((member) => member.mode === undefined && member.problem === undefined);
+  const risk = isAtTheEdge && !unknown.length && !members.every(hasLeader) ? ' If one more member fails, writes may become unavailable.' : '';
+  if (problems.length) return { level: 'warn', text: `${leads} ${problems.join(' ')}${risk}` };
+  const hidden = unknown.filter((member) => member.cannot_be_asked && member.state === undefined);
+  if (hidden.length) {
+    return { level: '', text: `${leads} ${capital(list(hidden.map(nameOf)))} cannot be queried: the server list has no distinct client address for ${hidden.length > 1 ? 'them' : 'it'}.` };
+  }
+  const isWhole = members.length > 1 && unknown.every((member) => member.state !== undefined) && members.every(({ id, mode }) => mode !== 'leader' || id === server.leader);
+  return { level: '', text: isWhole ? `${leads} All ${members.length} members are ${server.leader_serves ? 'serving' : 'up'}.` : leads };
+}
+
+/** The number of recent terms that get a note. */
+const TERM_NOTES_MAX = 4;
+
+/**
+ * Returns notes about this server's state, and about the recent changes of its leader.
+ * @param {Told} told
  * @param {Recording} recording
  * @returns {Remark[]}
  */
-function remarks(recording) {
+function remarks({ server, members }, recording) {
   /** @type {Remark[]} */
   const found = [];
-  const last = recording.rows.length - 1;
-  const held = recording.at(last, 'not_read') ?? 0;
-  if (held) found.push({ level: 'warn', text: `${count(held)} connections are paused because the server has too many outstanding requests.` });
-  for (let row = last; row >= 0 && found.length < 5; row -= 1) {
-    const unserved = recording.at(row, 'unserved_ms') ?? 0;
-    if (unserved) {
-      const at = clock(recording.roleBegan(row));
-      found.push({ level: '', text: `This server had no leader for ${millis(unserved)}, ending at ${at}.` });
-    }
+  const here = members?.find((member) => member.is_here);
+  if (members?.length && !here) found.push({ level: 'warn', text: 'This server is not in the member list.' });
+  if (here?.is_draining) found.push({ level: 'warn', text: `This server refuses clients until it restarts or you run "ringkeeper drain --undo ${location.origin}".` });
+  if (server?.mode === 'leader' && !server.leader_serves) found.push({ level: '', text: 'This server accepts no clients while it leads (leaderServes=no).' });
+  const held = recording.at(recording.rows.length - 1, 'not_read') ?? 0;
+  if (held) found.push({ level: 'warn', text: `${counted(held, 'connection is', 'connections are')} paused until the server has room for more requests.` });
+  found.push(...usageRemarks(members ?? []));
+  for (const { at_ms: at, leader, waited_ms: waited, cause } of recording.terms.filter((term) => term.cause !== 'start').slice(-TERM_NOTES_MAX).reverse()) {
+    const text = cause === 'handover' ? `Leadership was transferred to server ${leader}` : `This server had no leader for ${millis(waited)}, ending`;
+    found.push({ level: '', text: `${text} at ${clock(at)}.` });
   }
   return found;
 }

@@ -71,6 +71,13 @@ function fill(body, rows) {
 const count = (value) => Math.round(value).toString().replace(/\B(?=(\d{3})+$)/g, '\u202f');
 
 /**
+ * Formats a number with its noun: "1 child", "2 children".
+ * @param {number} value
+ * @param {string} one
+ */
+const counted = (value, one, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
+
+/**
  * Formats a number with three significant digits, using at most two decimal places.
  * @param {number} value
  */
@@ -108,6 +115,9 @@ const DATE = new Intl.DateTimeFormat('sv-SE', { dateStyle: 'short', timeStyle: '
 
 /** @type {Format} Formats a date and time. Built-in nodes have the timestamp 0, which is displayed as unknown. */
 const date = (ms) => (ms ? DATE.format(ms) : NONE);
+
+/** @type {Format} Formats a timestamp as the time of day, with the date unless it is today. */
+const moment = (ms) => (new Date(ms).toDateString() === new Date().toDateString() ? clock(ms) : date(ms));
 
 /**
  * @param {number | null | undefined} value

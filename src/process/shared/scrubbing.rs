@@ -3,7 +3,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ids::Zxid;
@@ -23,6 +23,8 @@ pub struct Scrubbing {
     pub damaged_files: AtomicU64,
     /// When the last pass ended, in seconds since 1970, or 0.
     pub last_pass_s: AtomicI64,
+    /// Whether a pass is in progress.
+    pub is_running: AtomicBool,
     /// Requests a new snapshot at this zxid or later, and returns its path. There is no reply if the tree has not reached
     /// the zxid, or the snapshot was not written.
     pub snapshots: RequestChannel<Zxid, Option<PathBuf>>,

@@ -50,11 +50,12 @@ pub(super) fn run(
         return ReaderAction::Receive;
     }
     let member_list = inbox.bytes().starts_with(roster::COMMAND.as_bytes()).then(|| reporter.member_list()).flatten();
+    let identity = admin::identity::respond(inbox.bytes(), &client.context.settings.config, &client.context.shared);
     inbox.skip(inbox.bytes().len());
     client.metrics.packets_received += 1;
     client.metrics.count(Counter::BytesReceived, COMMAND_LEN as u64);
     client.conn.stats.received += 1;
-    let text = refusal.or(member_list).or_else(|| reporter.local_command_output(command, mask));
+    let text = refusal.or(member_list).or(identity).or_else(|| reporter.local_command_output(command, mask));
     if text.is_none() && queries.submit(Requester::Client(client.conn.id), command, client.context, client.now).is_ok()
     {
         client.conn.stop_reading();
@@ -151,7 +152,11 @@ impl<'a> Reporter<'a> {
             data_bytes: tree.approximate_data_size(),
             membership: membership.unwrap_or_default(),
             root_acl: tree.get(tree::path::ROOT).map_or_else(AclList::open, |root| root.acl().clone()),
-            gauges: if is_about(FourLetterCommand::Mntr) { self.gauges(query, now) } else { String::new() },
+            gauges: if is_about(FourLetterCommand::Mntr) || is_about(FourLetterCommand::Page) {
+                self.gauges(query, now)
+            } else {
+                String::new()
+            },
             ephemerals: Vec::new(),
             known_sessions: Vec::new(),
             digests: if is_about(FourLetterCommand::Hash) {

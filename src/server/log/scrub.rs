@@ -77,9 +77,12 @@ impl<D: Disk> Scrubber<D> {
         loop {
             let was_open = self.segments().pop().map(|segment| segment.id);
             sleep(Duration::from_millis(self.settings.pause_ms.into())).await;
-            match self.pass(was_open).await {
+            let scrubbing = &self.shared.scrubbing;
+            scrubbing.is_running.store(true, Ordering::Relaxed);
+            let result = self.pass(was_open).await;
+            scrubbing.is_running.store(false, Ordering::Relaxed);
+            match result {
                 Ok(()) => {
-                    let scrubbing = &self.shared.scrubbing;
                     scrubbing.last_pass_s.store(Now::read().wall.to_i64() / 1000, Ordering::Relaxed);
                     scrubbing.passes.fetch_add(1, Ordering::Relaxed);
                 }

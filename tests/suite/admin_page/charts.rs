@@ -87,7 +87,7 @@ fn the_first_election_is_not_drawn_as_an_outage() {
     let band = "document.querySelector('#requests .outage').getAttribute('d')";
     browser.wait_for("document.querySelector('#requests .time') !== null");
     assert_eq!(browser.value(band), "");
-    wait_for_headline(&mut browser, &["No leader", "1 of 3 voting members is responding."]);
+    wait_for_headline(&mut browser, &["no leader", "1 of 3 voting members is responding."]);
 
     ensemble.spawn(1);
     ensemble.wait_for("a poll that finds the member serving", |_| {

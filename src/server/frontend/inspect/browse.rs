@@ -1,15 +1,15 @@
 //! Reads a node for the web page: its data, Stat, ACL, and one sorted page of its children.
 //!
 //! A query reads the node immediately and scans its children in slices. The children are therefore not a consistent
-//! snapshot: some may be added or removed between slices. The result is limited by [`DATA_LEN_MAX`] and
-//! [`CHILDREN_MAX`].
+//! snapshot: some may be added or removed between slices. The result is limited by [`DATA_LEN_MAX`],
+//! `PREVIEW_LEN_MAX` and [`CHILDREN_MAX`].
 //!
 //! Invariant: ACLs are checked as for a client with exactly the query's identities. These include no IP address,
 //! because the page's users are not on the server's host.
 
 use std::collections::BTreeSet;
 
-use process::channels::{NodeQuery, NodeView};
+use process::channels::{ChildPreview, NodeQuery, NodeView};
 use tree::code::Code;
 use tree::listing::ListingId;
 
@@ -19,6 +19,10 @@ use crate::frontend::context::Context;
 pub const DATA_LEN_MAX: usize = 64 * 1024;
 /// Maximum number of children returned.
 pub const CHILDREN_MAX: usize = 200;
+/// Maximum bytes of data returned for each child.
+const PREVIEW_LEN_MAX: usize = 4096;
+/// The length of the number at the end of a sequential znode's name.
+const SEQUENCE_DIGITS: usize = 10;
 /// Names scanned before other tasks get to run. See `listing`.
 const SLICE_NAMES: usize = 512;
 
@@ -41,11 +45,30 @@ impl FirstNames<'_> {
     }
 }
 
+/// Collects the first names by sequence number, and then those without one. A lock's children have random prefixes, so
+/// its holder can be on any page of [`FirstNames`].
+#[derive(Default)]
+struct FirstInSequence(BTreeSet<(u64, Box<str>)>);
+
+impl FirstInSequence {
+    fn offer(&mut self, name: &str) {
+        let digits = name.len().checked_sub(SEQUENCE_DIGITS).and_then(|at| name.get(at..));
+        let number = digits.and_then(|digits| digits.parse().ok()).unwrap_or(u64::MAX);
+        if self.0.len() < CHILDREN_MAX || self.0.last().is_some_and(|last| (number, name) < (last.0, &*last.1)) {
+            self.0.insert((number, name.into()));
+            if self.0.len() > CHILDREN_MAX {
+                self.0.pop_last();
+            }
+        }
+    }
+}
+
 /// A query in progress.
 pub(crate) struct Browsing<'q> {
     view: NodeView,
     listing: ListingId,
     first: FirstNames<'q>,
+    in_sequence: FirstInSequence,
 }
 
 impl<'q> Browsing<'q> {
@@ -56,14 +79,19 @@ impl<'q> Browsing<'q> {
         let node = tree.readable(&query.path, &query.identities, schemes)?;
         let data = node.data().map(|data| data.as_slice().iter().take(DATA_LEN_MAX).copied().collect());
         let (acl, stat) = tree.read_acl(&query.path, &query.identities, schemes)?;
-        let view = NodeView { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false };
+        let view =
+            NodeView { stat, data, acl: acl.into_owned(), children: Vec::new(), has_more: false, previews: Vec::new() };
         let (listing, _) = tree.listing_begin(&query.path).ok_or(Code::NoNode)?;
-        Ok(Browsing { view, listing, first: FirstNames { query, names: BTreeSet::new() } })
+        let first = FirstNames { query, names: BTreeSet::new() };
+        Ok(Browsing { view, listing, first, in_sequence: FirstInSequence::default() })
     }
 
     /// Scans one slice of children. Returns false when done.
     pub fn step(&mut self, context: &Context) -> bool {
-        context.tree.borrow_mut().listing_step(self.listing, SLICE_NAMES, |name| self.first.offer(name))
+        context.tree.borrow_mut().listing_step(self.listing, SLICE_NAMES, |name| {
+            self.first.offer(name);
+            self.in_sequence.offer(name);
+        })
     }
 
     pub fn end(self, context: &Context) -> NodeView {
@@ -71,7 +99,17 @@ impl<'q> Browsing<'q> {
         let (parent, schemes) = (query.path.trim_end_matches('/'), &context.settings.schemes);
         let stat = |name| tree.exists(&format!("{parent}/{name}"), &query.identities, schemes).ok();
         let children = names.iter().take(CHILDREN_MAX).map(|name| (name.clone(), stat(name))).collect();
-        NodeView { children, has_more: names.len() > CHILDREN_MAX, ..self.view }
+        let previews = self.in_sequence.0.into_iter().filter_map(|(_, name)| {
+            let node = match tree.readable(&format!("{parent}/{name}"), &query.identities, schemes) {
+                Ok(node) => node,
+                Err(code) => return (code == Code::NoAuth).then_some(ChildPreview { name, stat: None, data: None }),
+            };
+            let stat = node.stat();
+            let data = node.data().filter(|data| stat.ephemeral_owner != 0 || data.as_slice().starts_with(b"{"));
+            let data = data.map(|data| data.as_slice()[..data.as_slice().len().min(PREVIEW_LEN_MAX)].to_vec());
+            Some(ChildPreview { name, stat: Some(stat), data })
+        });
+        NodeView { children, has_more: names.len() > CHILDREN_MAX, previews: previews.collect(), ..self.view }
     }
 }
 

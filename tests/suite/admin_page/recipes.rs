@@ -1,0 +1,107 @@
+//! JSON values, locks and services in the tree of the admin web page.
+
+use support::browser::Browser;
+use support::client::Session;
+use support::server::Settings;
+use support::wire::{Writer, opcode};
+
+use super::states::wait_for_text;
+use super::{open, request, start_one};
+
+const EPHEMERAL: i32 = 1;
+const EPHEMERAL_SEQUENTIAL: i32 = 3;
+
+/// Displays a child of the root.
+fn visit(browser: &mut Browser, name: &str) {
+    browser.value(&format!("location.hash = '#tree=/{name}'"));
+    wait_for_text(browser, "#above", &format!(" {name}$"));
+}
+
+/// Creates the znodes of one contender in one transaction.
+fn contend(session: &mut Session, prefix: &str, endings: &[&str], owner: &str) {
+    let body = endings.iter().fold(Writer::new(), |body, ending| {
+        let create = body.int(opcode::CREATE).byte(0).int(-1).string(&format!("{prefix}{ending}")).string(owner);
+        create.open_acl().int(EPHEMERAL_SEQUENTIAL)
+    });
+    session.call(opcode::MULTI, &body.int(-1).byte(1).int(-1).done()).expect("the lock exists");
+}
+
+#[test]
+fn json_is_indented_without_changing_its_values() {
+    let (server, page) = start_one(Settings::new());
+    let (mut session, mut browser) = (Session::open(server.address()), open(&server, page, ""));
+    let deep = "[".repeat(30_000) + &"]".repeat(30_000);
+    let indented = "{\n  \"id\": 9007199254740993,\n  \"1\": [\n    1.0,\n    {}\n  ],\n  \"id\": \"a\\\",[\"\n}";
+    let valid = r#"{"id":9007199254740993,"1":[1.0, {}],"id":"a\",["}"#;
+    for (name, stored, shown) in [("valid", valid, indented), ("invalid", "{a,b}", "{a,b}"), ("deep", &deep, &deep)] {
+        session.create(&format!("/{name}"), stored.as_bytes(), 0).expect("the path is free");
+        visit(&mut browser, name);
+        assert_eq!(browser.value("document.querySelector('#data').textContent"), shown);
+        assert_eq!(browser.value("document.querySelector('#change textarea').value"), stored);
+    }
+}
+
+#[test]
+fn a_lock_is_displayed_as_its_holders_and_waiters() {
+    let (server, page) = start_one(Settings::new());
+    let (mut session, mut browser) = (Session::open(server.address()), open(&server, page, ""));
+    for path in ["/long", "/shared", "/election", "/queue"] {
+        session.create(path, b"", 0).expect("the path is free");
+    }
+    // By name, the holder is not on the first page.
+    for at in 0..70 {
+        contend(
+            &mut session,
+            &format!("/long/{}", 99 - at),
+            &["-lock-", "-__WRIT__", "__lock__"],
+            &format!("host{at}"),
+        );
+    }
+    visit(&mut browser, "long");
+    wait_for_text(
+        &mut browser,
+        "#recipe",
+        r"1 holder and 66 waiters among the first 200[^]*holder\thost0\t.*\nwaiter\thost1\t",
+    );
+
+    for ending in ["-__READ__", "__rlock__", "-__WRIT__", "-__READ__"] {
+        contend(&mut session, "/shared/a", &[ending], "owner");
+    }
+    visit(&mut browser, "shared");
+    wait_for_text(&mut browser, "#recipe", r"Lock: 2 holders and 2 waiters\.");
+
+    contend(&mut session, "/election/a", &["-lock-", "-latch-"], "owner");
+    visit(&mut browser, "election");
+    wait_for_text(&mut browser, "#recipe", "Election: 1 leader and 0 candidates");
+
+    contend(&mut session, "/queue/", &["block-"], "item");
+    visit(&mut browser, "queue");
+    assert_eq!(browser.value("document.querySelector('#recipe').hidden"), true);
+    assert_eq!(browser.take_errors(), [""; 0]);
+}
+
+#[test]
+fn a_service_is_displayed_as_the_instances_that_the_user_may_read() {
+    let (server, page) = start_one(Settings::new());
+    let mut session = Session::open(server.address());
+    session.create("/web", b"", 0).expect("the path is free");
+    let long = format!(r#"{{"host":"long","port":1,"note":"{}secret"}}"#, "x".repeat(4096));
+    for (id, data) in [
+        ("a", r#"{"address":"::1","port":null,"sslPort":443,"serviceType":"DYNAMIC"}"#),
+        ("b", r#"{"serviceEndpoint":{"host":"two","port":80},"status":"STOPPING"}"#),
+        ("c", r#"{"host":"<b>","port":81}"#),
+        ("d", &long),
+    ] {
+        session.create(&format!("/web/{id}"), data.as_bytes(), EPHEMERAL).expect("the path is free");
+    }
+    let create = Writer::new().string("/web/e").string(r#"{"host":"secret","port":1}"#);
+    let create = create.int(1).int(31).string("ip").string("127.0.0.1").int(EPHEMERAL).done();
+    session.call(opcode::CREATE, &create).expect("the path is free");
+    let mut browser = open(&server, page, "#tree=/web");
+    wait_for_text(&mut browser, "#recipe", "Service: 3 instances. 2 other children");
+    wait_for_text(&mut browser, "#recipe", r"enabled\ta\t\[::1]:443.*\ndisabled\tb\ttwo:80.*\nenabled\tc\t<b>:81");
+    let head =
+        format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\nContent-Type: application/json\r\nringkeeper-page: 1");
+    let (status, answer) = request(page, &head, r#"{"path":"/web"}"#);
+    assert!(status == 200 && !answer.contains("secret"), "{answer}");
+}
