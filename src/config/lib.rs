@@ -28,7 +28,6 @@ mod load;
 mod members;
 mod membership;
 mod origin;
-mod properties;
 mod proxy_protocol;
 mod rewrite;
 mod settings;

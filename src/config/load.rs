@@ -4,11 +4,11 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use user_file::TEXT_LEN_MAX;
+use user_file::{TEXT_LEN_MAX, properties};
 
 use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::{Define, EffectiveSetting, Settings};
-use crate::{Config, build, keys, members, properties};
+use crate::{Config, build, keys, members};
 
 /// A valid configuration, with its warnings and effective settings.
 #[derive(Clone, Debug)]

@@ -7,11 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ids::Sid;
+use user_file::properties;
 
+use crate::keys;
 use crate::membership::Member;
 use crate::origin::{ConfigDiagnostic, Origin};
 use crate::settings::Settings;
-use crate::{keys, properties};
 
 /// The maximum weight of a voter. The sum of a million such weights fits in 63 bits.
 const WEIGHT_MAX: u64 = 1 << 40;

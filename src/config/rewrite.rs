@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use crate::properties;
+use user_file::properties;
 
 /// The key in zoo.cfg that names the list's file.
 const POINTER: &str = "dynamicConfigFile";

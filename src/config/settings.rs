@@ -11,12 +11,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use user_file::properties::Property;
+
 use crate::fallback::{self, Fallback};
 use crate::ineffective;
 use crate::keys::own::PREFIX as OWN_PREFIX;
 use crate::keys::{self, Key, KeySupport, Scope, ValueKind};
 use crate::origin::{ConfigDiagnostic, Origin};
-use crate::properties::Property;
 use crate::value::{self, Value};
 
 /// The prefix that ZooKeeper adds to a key to make it a system property.

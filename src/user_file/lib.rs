@@ -5,6 +5,8 @@
 //!
 //! Errors name neither the path, which the caller adds, nor the contents, which may be secret.
 
+pub mod properties;
+
 use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -50,6 +52,14 @@ pub fn read(path: &Path, len_max: u64) -> io::Result<Vec<u8>> {
 /// The same as [`read`] and [`text`].
 pub fn read_text(path: &Path) -> io::Result<String> {
     Ok(text(&read(path, TEXT_LEN_MAX)?)?.to_owned())
+}
+
+/// Reads a text file as Java does: invalid bytes are replaced, so that a comment may have any encoding.
+///
+/// # Errors
+/// The same as [`read`] and [`lossy_text`].
+pub fn read_lossy_text(path: &Path) -> io::Result<String> {
+    Ok(lossy_text(&read(path, TEXT_LEN_MAX)?)?.into_owned())
 }
 
 /// Returns the text of a file, without its byte order mark.

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use user_file::utf16_unit;
+use crate::utf16_unit;
 
 /// One `key=value` of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
