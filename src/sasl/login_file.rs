@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Names and values are words, or quoted strings with `\"`, `\\`, `\n` and octal escapes. In a value, `${property}`
-//! expands to a system property. Comments are `//` and `/* */`.
+//! expands to a system property. Comments are `//` and `/* */`. As in Java, a single `/` also starts a line comment, the
+//! end of a line closes a string, and the end of the file closes a comment.
 //!
 //! Invariant: a file that Java rejects is also rejected here, and the error names the line.
 
@@ -124,23 +125,20 @@ impl Tokens<'_> {
         self.rest = rest;
     }
 
-    fn skip_blanks(&mut self) -> Result<(), LoginFileError> {
+    fn skip_blanks(&mut self) {
         loop {
-            let blank = self.rest.len() - self.rest.trim_start().len();
-            self.skip(blank);
-            if self.rest.starts_with("//") {
-                self.skip(self.rest.find('\n').unwrap_or(self.rest.len()));
-            } else if self.rest.starts_with("/*") {
-                let end = self.rest.find("*/").ok_or_else(|| self.error("unterminated comment"))?;
-                self.skip(end + 2);
-            } else if blank == 0 {
-                return Ok(());
-            }
+            self.skip(self.rest.len() - self.rest.trim_start_matches(|c: char| c <= ' ' || c.is_whitespace()).len());
+            let len = match self.rest.strip_prefix("/*") {
+                Some(comment) => comment.find("*/").map(|len| len + "/**/".len()),
+                None if self.rest.starts_with('/') => self.rest.find(['\n', '\r']),
+                None => return,
+            };
+            self.skip(len.unwrap_or(self.rest.len()));
         }
     }
 
     fn next(&mut self) -> Result<Option<Token>, LoginFileError> {
-        self.skip_blanks()?;
+        self.skip_blanks();
         let Some(first) = self.rest.chars().next() else { return Ok(None) };
         if "{};=".contains(first) {
             self.skip(1);
@@ -149,8 +147,9 @@ impl Tokens<'_> {
         if first == '"' {
             return self.quoted().map(|text| Some(Token::Text(text)));
         }
-        let is_first = first.is_alphabetic() || "_$*".contains(first);
-        let len = self.rest.find(|c: char| !c.is_alphanumeric() && !"_$*-.".contains(c)).unwrap_or(self.rest.len());
+        let is_first = starts_word(first);
+        let len =
+            self.rest.find(|c: char| !starts_word(c) && !matches!(c, '0'..='9' | '-' | '.')).unwrap_or(self.rest.len());
         if !is_first {
             return Err(self.error(&format!("unexpected {first:?}; put the text that contains it in quotes")));
         }
@@ -164,7 +163,8 @@ impl Tokens<'_> {
         let mut letters = self.rest.char_indices().skip(1).peekable();
         let end = loop {
             match letters.next() {
-                None | Some((_, '\n' | '\r')) => return Err(self.error("unterminated quoted string")),
+                None => return Err(self.error("unterminated quoted string")),
+                Some((at, '\n' | '\r')) => break at,
                 Some((at, '"')) => break at + 1,
                 Some((_, '\\')) => {
                     let Some((_, escaped)) = letters.next() else { continue };
@@ -193,6 +193,10 @@ impl Tokens<'_> {
         self.skip(end);
         Ok(text)
     }
+}
+
+fn starts_word(c: char) -> bool {
+    c.is_ascii_alphabetic() || "_$*".contains(c) || c > '\u{a0}' && !c.is_whitespace()
 }
 
 /// Replaces each `${name}` by the system property of that name, and `${/}` by the file separator.
@@ -261,6 +265,17 @@ mod tests {
     }
 
     #[test]
+    fn unusual_forms_that_java_accepts_are_accepted() {
+        for text in [
+            "// a\rA { a.B required b=\"€\"; };",
+            "/ a\nA { a.B required b=€; };\x1a",
+            "/*/ a */ A { a.B required b=\"€\n; }; /* no end",
+        ] {
+            assert_eq!(read(text).expect(text)["A"][0].options["b"], "€");
+        }
+    }
+
+    #[test]
     fn what_java_refuses_is_refused_with_its_line() {
         for (text, line) in [
             ("Server { a.B required }", 1),
@@ -270,9 +285,8 @@ mod tests {
             ("Server { a.B needed; };", 1),
             ("A { };\nA { };", 2),
             ("A { a.B required b=\"${no.such}\"; };", 1),
-            ("A { a.B required b=\"c\n\"; };", 1),
+            ("A { a.B required b=\"c\n\"; };", 2),
             ("A { a.B required b=c, d=e; };", 1),
-            ("/* no end", 1),
         ] {
             assert_eq!(read(text).map_err(|error| error.line), Err(line), "{text}");
         }

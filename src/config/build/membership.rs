@@ -41,9 +41,9 @@ pub(super) struct MyId {
 pub(super) fn read_my_id(settings: &mut Settings, data_dir: &Path, known: Option<&str>) -> MyId {
     let path = data_dir.join("myid");
     let wrong = |found: &str| format!("found {found} in {}; allowed: a number up to 2^63-1", path.display());
-    let number = match known.map_or_else(|| user_file::read_text(&path), |text| Ok(text.to_owned())) {
+    let number = match known.map_or_else(|| user_file::read_lossy_text(&path), |text| Ok(text.to_owned())) {
         Ok(text) => {
-            let first_line = text.lines().next().unwrap_or_default().trim();
+            let first_line = text.split(['\n', '\r']).next().unwrap_or_default().trim();
             let number = first_line.parse::<i64>().ok();
             if number.is_none() {
                 settings.problem("myid", wrong(&format!("{first_line:?}")));

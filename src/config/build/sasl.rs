@@ -67,11 +67,19 @@ pub(super) fn read(settings: &mut Settings) -> Option<LoginFile> {
     let property = |name: &str| property(settings, name);
     let path = given.trim_start_matches('=').trim_start_matches("file:");
     let (path, text) = match login_file::expand(path, &property) {
-        Ok(path) => (path.clone(), user_file::read_text(Path::new(&path)).map_err(|error| error.to_string())),
+        Ok(path) => (path.clone(), user_file::read_lossy_text(Path::new(&path)).map_err(|error| error.to_string())),
         Err(problem) => (path.to_owned(), Err(problem)),
     };
     match text.and_then(|text| login_file::parse(&text, property).map_err(|error| error.to_string())) {
-        Ok(sections) => Some(LoginFile { key, path, sections }),
+        Ok(sections) => {
+            for (name, value) in sections.values().flatten().flat_map(|entry| &entry.options) {
+                if [name, value].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
+                    let problem = "has bytes that are not UTF-8, which are read as U+FFFD; save the file as UTF-8";
+                    settings.warning(key, format!("{path}: {name} {problem}"));
+                }
+            }
+            Some(LoginFile { key, path, sections })
+        }
         Err(error) => {
             settings.problem(key, format!("{path}: {error}"));
             None

@@ -72,7 +72,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 
 fn directives(text: &str) -> Vec<Directive<'_>> {
     let (mut found, mut is_defaults, mut depth) = (Vec::new(), false, 0usize);
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+    for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim) {
         let (key, value) = line.split_once('=').map_or((line, ""), |(key, value)| (key.trim(), value.trim()));
         if line.starts_with(['#', ';']) {
             continue;
