@@ -1,16 +1,19 @@
 //! The `config`, `reconfig` and `version` commands.
 
 use client::znodes::decoded;
+use output::errln;
 use proto::VERSION_TEXT;
 use proto::record::{GetDataRequest, GetDataResponse, ReconfigRequest, Request};
 use serde_json::json;
 use tree::tree::CONFIG;
+use zab::change::MembershipChange;
 use zab::config::EnsembleConfig;
 
 use crate::failure::CliError;
+use crate::member_list;
 use crate::nodes::show_stat;
 use crate::options::ParsedArgs;
-use crate::reading::read_text;
+use crate::reading::read_file;
 use crate::session::Cli;
 
 pub(super) async fn config(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
@@ -39,7 +42,9 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
     // Members are separated by newlines in a file and by commas otherwise. Servers accept both.
     let members = match (given.value("file"), given.joined("members")) {
         (Some(_), Some(_)) => return Err("-file and -members cannot be combined".into()),
-        (Some(name), None) => Some(read_text(name).await?),
+        (Some(name), None) => {
+            Some(member_list::from_file(&read_file(name).await?).map_err(|problem| format!("{name}, {problem}"))?)
+        }
         (None, members) => members,
     };
     let (joining, leaving) = (given.joined("add"), given.joined("remove"));
@@ -47,6 +52,11 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
         return Err(
             "use either -file or -members with the full member list, or -add and -remove with the changes".into()
         );
+    }
+    let change = MembershipChange { joining: joining.as_deref(), leaving: leaving.as_deref(), members: None };
+    // Scripts for zkCli may rely on its success.
+    if let Err(problem) = member_list::check_removals(&cli.client, &change).await {
+        errln!("warning: {problem}");
     }
     let version = given.value("v").map(|text| i64::from_str_radix(text, 16)).transpose();
     let request = ReconfigRequest {

@@ -24,6 +24,7 @@ mod difference;
 mod ensemble;
 pub mod failure;
 mod listing;
+mod member_list;
 mod member_survey;
 mod moving;
 mod nodes;

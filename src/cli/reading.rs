@@ -41,6 +41,11 @@ impl<R: Read> TextLines<R> {
         if self.number == 1 && user_file::utf16_unit(&line).is_some() {
             return Err("the text is UTF-16; save the file as UTF-8".to_owned());
         }
+        // A comment may have any encoding. In a script, a carriage return ends it.
+        let start = if line.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
+        for part in line[start..].split_mut(|byte| *byte == b'\r').filter(|part| part.trim_ascii().starts_with(b"#")) {
+            part.iter_mut().filter(|byte| !byte.is_ascii()).for_each(|byte| *byte = b'?');
+        }
         let line = String::from_utf8(line).map_err(|error| {
             let at = error.utf8_error().valid_up_to();
             format!("byte {} ({:#04x}) is not valid UTF-8; save the file as UTF-8", at + 1, error.as_bytes()[at])
@@ -74,16 +79,6 @@ pub(super) async fn read_file(name: &str) -> Result<Vec<u8>, String> {
         bytes.map_err(|problem| format!("{name}: {problem}"))
     })
     .await
-}
-
-/// Reads a text file.
-pub(super) async fn read_text(name: &str) -> Result<String, String> {
-    let bytes = read_file(name).await?;
-    let (mut lines, mut text) = (TextLines::new(&bytes[..]), String::new());
-    while let Some(line) = lines.next().map_err(|problem| format!("{name}, {problem}"))? {
-        text += &line;
-    }
-    Ok(text)
 }
 
 /// Runs `work` on another thread. A pipe can be slow, and meanwhile the session must stay alive and a signal must be

@@ -51,19 +51,20 @@ fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
         (format!("status --server {nowhere} --tls ca.pem --tls-key FILE"), false),
         (format!("status --server {nowhere} --tls ca.pem --tls-password-file FILE"), true),
         (format!("status --server {nowhere} --auth-file FILE"), true),
-        (format!("reconfig --server {nowhere} --members FILE"), true),
         (format!("bench --server {nowhere} --file FILE"), true),
         (format!("{proxy} FILE"), false),
         (format!("{proxy} ca.key --secure-password-file FILE"), true),
         ("proxy --config FILE".to_owned(), true),
         (format!("{secure}=FILE"), false),
         (format!("{secure}=ca.key -Dzookeeper.ssl.keyStore.passwordPath=FILE"), true),
-        ("check-config zoo.cfg -Dringkeeper.loginFile=FILE".to_owned(), true),
+        ("check-config zoo.cfg -Dringkeeper.loginFile=FILE".to_owned(), false),
     ] {
         check_rejections(folder, &words, "saved", is_strict);
     }
-    check_rejections(folder, "check-config zoo.cfg", "myid", true);
-    for words in ["check-config FILE", "check-config zoo.cfg -DdynamicConfigFile=FILE", "bench report FILE"] {
+    check_rejections(folder, "check-config zoo.cfg", "myid", false);
+    let reconfig = format!("reconfig --server {nowhere} --members FILE");
+    for words in ["check-config FILE", "check-config zoo.cfg -DdynamicConfigFile=FILE", "bench report FILE", &reconfig]
+    {
         let ended = run_in(folder, words, "/dev/zero");
         assert!(ended.status.code() == Some(2) && ended.stderr.contains("is longer than"), "{words}: {ended:?}");
     }
@@ -107,6 +108,20 @@ fn a_byte_order_mark_is_ignored() {
 
     save("proxy.toml", "threads = 0\n");
     assert!(run_in(folder, "proxy --config FILE", "proxy.toml").stderr.contains("threads: 0 is not in"));
+}
+
+#[test]
+fn files_of_java_may_have_latin1_comments_and_any_line_ending() {
+    let folder = tempfile::tempdir().unwrap();
+    let save = |name: &str, bytes: &[u8]| fs::write(folder.path().join(name), bytes).unwrap();
+    save("zoo.cfg", b"# caf\xe9\rdataDir=.\rclientPort=2181\rringkeeper.loginFile=logins\r");
+    save("myid", b"7\r# caf\xe9\r");
+    save("logins", b"// caf\xe9\rServer { a.DigestLoginModule required user_amy=\"pw\" user_bob=\"\xe9\"; };\r");
+    let warnings = run_in(folder.path(), "check-config FILE", "zoo.cfg").expect_success("check-config").stderr;
+    assert!(warnings.contains("user_bob has bytes that are not UTF-8") && !warnings.contains("user_amy"), "{warnings}");
+    save("krb5.conf", b"# caf\xe9\r[libdefaults]\rdefault_realm = A\r");
+    let realm = config::kerberos::realm::default_realm([&*folder.path().join("krb5.conf")]);
+    assert_eq!(realm.unwrap().as_deref(), Some("A"));
 }
 
 /// In ZooKeeper, -1 means that the server has no id.

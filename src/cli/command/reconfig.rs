@@ -13,6 +13,7 @@ use zab::change::MembershipChange;
 
 use super::client_arguments::{ClientArguments, CommandError};
 use super::exit::Exit;
+use crate::member_list;
 
 /// Add, remove or change members of a running ensemble.
 ///
@@ -29,7 +30,7 @@ pub struct Arguments {
     /// Add a member, or change an existing one: `server.N=host:port:port[:role];[host:]port`. May be repeated.
     #[arg(long, value_name = "MEMBER")]
     add: Vec<String>,
-    /// Remove the member with this server id. May be repeated.
+    /// Remove the member with this server id, which must exist. May be repeated.
     #[arg(long, value_name = "N")]
     remove: Vec<String>,
     /// Replace the whole member list with the server.N lines in this file.
@@ -46,7 +47,10 @@ pub struct Arguments {
 /// Exits with 0 if the change was applied or is predicted to succeed, with 1 if it was or would be rejected, and with 2
 /// if the arguments specify no change.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let listed = match arguments.members.as_deref().map(user_file::read_text).transpose() {
+    let read = |path| {
+        member_list::from_file(&user_file::read(path, user_file::TEXT_LEN_MAX).map_err(|error| error.to_string())?)
+    };
+    let listed = match arguments.members.as_deref().map(read).transpose() {
         Ok(listed) => listed,
         Err(error) => {
             errln!("error: --members: {error}");
@@ -72,6 +76,7 @@ async fn apply_or_preview(
     client: &Client,
     change: &MembershipChange<'_>,
 ) -> Result<ExitCode, CommandError> {
+    member_list::check_removals(client, change).await?;
     if arguments.dry_run {
         let now = members::current(client).await?;
         let objections = members::preflight(client, change, &now, arguments.if_version).await?;

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::client_arguments::ClientArguments;
 use super::exit::Exit;
+use crate::member_list;
 use crate::member_survey::NON_MEMBER;
 use crate::top::table;
 
@@ -37,6 +38,9 @@ pub struct Arguments {
     /// Query all members of the ensemble, not only those in --server.
     #[arg(long)]
     all: bool,
+    /// Query only the members with these server ids.
+    #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',', conflicts_with = "all")]
+    member: Vec<u64>,
     /// Print one line of JSON per server.
     #[arg(long)]
     json: bool,
@@ -50,7 +54,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let responding: Vec<Address> =
         named.iter().zip(&answers).filter(|(_, answer)| answer.is_ok()).map(|(server, _)| server.clone()).collect();
     future::block_on(roster.ask(&responding));
-    if !arguments.all {
+    if !arguments.all && arguments.member.is_empty() {
         return print_status(arguments, named, answers, &roster);
     }
     if roster.list.is_some() {
@@ -72,7 +76,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     let named = &arguments.client.server.servers;
-    let (mut servers, located) = (Vec::new(), roster.locate(named).await);
+    let (mut servers, mut located) = (Vec::new(), roster.locate(named).await);
+    let ids: Vec<u64> = located.iter().map(|(id, _)| id.to_u64()).collect();
+    if let Err(problem) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
+        errln!("error: {problem}");
+        return Exit::Unexpected.into();
+    }
+    located.retain(|(id, _)| arguments.all || arguments.member.contains(&id.to_u64()));
     let is_complete = located.iter().all(|(_, address)| address.is_some());
     for (id, address) in located {
         match address {
@@ -88,7 +98,7 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
         errln!("warning: {server} is not a member: it was removed, or has not been added yet");
     }
     // A standalone server has no member list.
-    let servers = if servers.is_empty() { named } else { &servers };
+    let servers = if ids.is_empty() { named } else { &servers };
     let exit = print_status(arguments, servers, survey(servers, server_stats).await, &roster);
     if is_complete { exit } else { Exit::Unexpected.into() }
 }

@@ -80,6 +80,10 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
     // A member that is cut off must not name its former leader.
     client.sync("/").await?;
     let own_id = control::status(client, NO_MEMBER, 0).await?.id;
+    // The server would check the permission first, although credentials cannot help.
+    if own_id == NO_MEMBER {
+        return Err(ControlError::Refused("the server is standalone, not part of an ensemble".to_owned()));
+    }
     let (mut draining, mut unchecked) = (Vec::new(), Vec::new());
     // Earlier releases do not report a drain to their leader.
     for id in members::current(client).await?.voters().iter().map(|sid| sid.to_u64().cast_signed()) {

@@ -47,3 +47,14 @@ pub fn fuzz_script(bytes: &[u8]) {
         expects_value(&words(&line));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_comment_may_have_another_encoding() {
+        assert_eq!(lines(&b" # caf\xe9\rls /\xc3\xa9\n"[..]).last(), Some(Ok((1, "ls /é".to_owned()))));
+        assert!(lines(&b"# a\rls /\xe9\n"[..]).any(|line| line.is_err()));
+    }
+}

@@ -96,7 +96,7 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     ensemble.kill(1);
     ensemble.wait_for("the loss of the quorum", |ensemble| ensemble.mode(0).is_none().then_some(()));
     assert_fails(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
-    let standalone = start(server::Settings::new().property("zookeeper.skipACL", "yes"));
+    let standalone = start(server::Settings::new());
     assert_fails(&anonymous(standalone.address(), "transfer-leader"), "the server is standalone");
 }
 
