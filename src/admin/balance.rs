@@ -27,6 +27,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use crate::commands::NOT_SERVING;
+use crate::identity::Identity;
 use crate::{AdminState, QUERY_TIMEOUT, query_status};
 use closing::Closer;
 use messages::{DrainRequest, RebalanceRequest};
@@ -98,9 +99,9 @@ pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming)
     })
 }
 
-/// Parses arbitrary bytes as each request body, for the fuzzer.
+/// Parses arbitrary bytes as each request body, and as the identity that the commands read, for the fuzzer.
 pub(super) fn fuzz(bytes: &[u8]) {
-    drop((parse::<DrainRequest>(bytes), parse::<RebalanceRequest>(bytes)));
+    drop((parse::<DrainRequest>(bytes), parse::<RebalanceRequest>(bytes), parse::<Identity>(bytes)));
     assert!(percentage(bytes).unwrap_or(0) <= 100);
 }
 

@@ -13,6 +13,7 @@ use status::samples;
 use crate::access::{Access, AccessRequest, Denied, authorize};
 use crate::balance::{self, BalanceRoute};
 use crate::caller::{Caller, Header};
+use crate::identity::{INSTANCE, INSTANCE_HEADER};
 use crate::request_log::{self, Entry};
 use crate::restore::{self, PendingReply};
 use crate::route::{self, Route};
@@ -74,7 +75,8 @@ impl Connection {
             },
             Route::Live => query_status(admin, FourLetterCommand::Ruok)
                 .await
-                .map_or_else(not_responding, |_| AdminResponse::text(StatusCode::OK, "live")),
+                .map_or_else(not_responding, |_| AdminResponse::text(StatusCode::OK, "live"))
+                .with_header(INSTANCE_HEADER, &*INSTANCE),
             Route::Ready => ready(admin).await,
             Route::Page(route) => page::answer(admin, route, caller, request).await,
             Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),

@@ -12,6 +12,7 @@ mod caller;
 mod commands;
 mod dispatch;
 mod host_name;
+pub mod identity;
 mod log;
 mod page;
 mod peers;

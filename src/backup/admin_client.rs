@@ -2,8 +2,10 @@
 //!
 //! A response that is read into memory is limited to [`BODY_LEN_MAX`] bytes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use client::connect_string::Address;
 use client::transport;
 use client::wrong_port::{Port, diagnose};
 use http_client::Connection;
@@ -25,9 +27,25 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for connecting, and for the TLS handshake. The caller may have another server to try.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Finds a server's admin port, and may block. It returns `None` if the client's own address is to be used.
+pub type Locator = Arc<dyn Fn() -> Result<Option<Location>, String> + Send + Sync>;
+
+/// An admin port that a server has reported on its client port.
+pub struct Location {
+    /// The address to connect to.
+    pub address: Address,
+    /// The host of the client port, which the server's certificate must name.
+    pub host: Box<str>,
+    /// The name and value of a header that only this server has in its response to `/live`.
+    pub marker: (&'static str, String),
+}
+
 /// A client for one admin port. It reuses its connection while that stays open.
 pub struct AdminClient {
     address: String,
+    locator: Option<Locator>,
+    /// The `Host` header.
+    host: String,
     /// The `Authorization` header.
     authorization: Option<HeaderValue>,
     sender: Option<Connection>,
@@ -36,7 +54,19 @@ pub struct AdminClient {
 impl AdminClient {
     /// Creates a client for the admin port at `address` (host:port).
     pub fn new(address: &str) -> AdminClient {
-        AdminClient { address: address.to_owned(), authorization: None, sender: None }
+        AdminClient {
+            address: address.to_owned(),
+            locator: None,
+            host: address.to_owned(),
+            authorization: None,
+            sender: None,
+        }
+    }
+
+    /// Calls `locator` before each new connection, because the server may have restarted or moved.
+    #[must_use]
+    pub fn with_locator(self, locator: Locator) -> AdminClient {
+        AdminClient { locator: Some(locator), ..self }
     }
 
     /// Sets the `Authorization` header: a scheme, a space and the credentials.
@@ -55,7 +85,7 @@ impl AdminClient {
         self.sender = None;
     }
 
-    /// The host and port.
+    /// The host and port, or the name of a server that is located.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -68,10 +98,45 @@ impl AdminClient {
         })
     }
 
+    /// Connects to the port that the locator finds, if it finds one.
+    async fn open_located(&mut self) -> Result<Option<Connection>, String> {
+        self.host.clone_from(&self.address);
+        let Some(locator) = self.locator.clone() else { return Ok(None) };
+        let located = spawn_blocking(move || locator()).await.map_err(|error| error.to_string())?;
+        let Some(location) = located? else { return Ok(None) };
+        let opened = timeout(CONNECT_TIMEOUT, self.open_verified(&location)).await;
+        opened.unwrap_or_else(|late| Err(late.to_string())).map(Some).map_err(|cause| {
+            format!(
+                "cannot use its admin port at {}: {cause}. Run the command on that server's host, check its \
+                 admin.serverAddress and admin.serverPort, or pass an admin address that leads to it",
+                location.address
+            )
+        })
+    }
+
+    /// Connects, and checks that the right server responds. Another server receives no credentials and no command.
+    async fn open_verified(&mut self, location: &Location) -> Result<Connection, String> {
+        let Location { address, host, marker: (header, value) } = location;
+        let stream = TcpStream::connect((&*address.host, address.port)).await.map_err(|error| with_cause(&error))?;
+        // The server rejects host names that it does not know, but no IP address.
+        self.host = stream.peer_addr().map_err(|error| with_cause(&error))?.to_string();
+        let exchange = async {
+            let mut sender = AdminClient::open(stream, host).await?;
+            let response = sender.send(Request::get("/live").header(HOST, &self.host), Bytes::new()).await?;
+            Ok((sender, response))
+        };
+        match exchange.await {
+            Ok((sender, response)) if response.headers().get(*header).is_some_and(|found| found == value) => {
+                read_body(response).await.map(|_| sender)
+            }
+            Ok(_) => Err("another server responds there".to_owned()),
+            Err(error) => Err(AdminClient::explain(&address.to_string(), error).await),
+        }
+    }
+
     /// Starts TLS, if it is enabled, and HTTP.
-    async fn open(&self, stream: TcpStream) -> Result<Connection, String> {
+    async fn open(stream: TcpStream, host: &str) -> Result<Connection, String> {
         let Some(settings) = transport::settings() else { return Connection::open(stream).await };
-        let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
         let name = transport::server_name(host.trim_matches(['[', ']'])).map_err(|error| error.to_string())?;
         let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
         Connection::open(sealed.map_err(|late| late.to_string())?.map_err(|error| with_cause(&error))?).await
@@ -112,7 +177,11 @@ impl AdminClient {
 
     /// Returns whether the server lacks even the command that every admin port has.
     async fn lacks_commands(&self) -> bool {
-        let mut other = AdminClient { authorization: self.authorization.clone(), ..AdminClient::new(&self.address) };
+        let mut other = AdminClient {
+            authorization: self.authorization.clone(),
+            locator: self.locator.clone(),
+            ..AdminClient::new(&self.address)
+        };
         let answer = other.send_unchecked(Request::get("/commands/ruok"), Bytes::new(), CONNECT_TIMEOUT).await;
         answer.is_ok_and(|answer| !has_type(&answer, JSON))
     }
@@ -128,12 +197,16 @@ impl AdminClient {
             Some(sender) => return self.send_on(sender, request, body, silence).await,
             None => {}
         }
-        let answer = match self.open(self.connect().await?).await {
+        if let Some(sender) = self.open_located().await.map_err(|error| format!("{}: {error}", self.address))? {
+            return self.send_on(sender, request, body, silence).await;
+        }
+        let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
+        let answer = match AdminClient::open(self.connect().await?, host).await {
             Ok(sender) => self.send_on(sender, request, body, silence).await,
             Err(error) => Err(error),
         };
         match answer {
-            Err(error) => Err(format!("{}: {}", self.address, self.explain(error).await)),
+            Err(error) => Err(format!("{}: {}", self.address, AdminClient::explain(&self.address, error).await)),
             answer => answer,
         }
     }
@@ -145,7 +218,7 @@ impl AdminClient {
         body: Bytes,
         silence: Duration,
     ) -> Result<Response<Incoming>, String> {
-        let mut request = request.header(HOST, &self.address);
+        let mut request = request.header(HOST, &self.host);
         if let Some(proof) = &self.authorization {
             request = request.header(AUTHORIZATION, proof);
         }
@@ -155,8 +228,8 @@ impl AdminClient {
     }
 
     /// Returns the cause of `error`, which occurred on a new connection, and the next step.
-    async fn explain(&self, error: String) -> String {
-        let address = self.address.parse().ok();
+    async fn explain(address: &str, error: String) -> String {
+        let address = address.parse().ok();
         let diagnosis = spawn_blocking(move || diagnose(&address?, Port::Admin, transport::process_wide())).await;
         match diagnosis {
             Ok(Some(diagnosis)) => diagnosis.to_string(),

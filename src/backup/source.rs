@@ -28,7 +28,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 const REASON_LEN_MAX: usize = 500;
 
 /// Appended to ZooKeeper's "Not authenticated" and "Not authorized". Other denials include their own advice.
-const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: pass credentials with --auth-file, or as in --auth digest:super:password";
+const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: check the user and password in --auth-file, or in an option such as --auth digest:super:password";
 
 /// Why a request to the server failed.
 #[derive(Debug, thiserror::Error)]
@@ -93,10 +93,17 @@ impl SourceServer {
     /// # Errors
     /// `proof` is not a valid header value.
     pub fn new(address: &str, proof: &str) -> Result<SourceServer, SourceError> {
+        SourceServer::with_client(AdminClient::new(address), proof)
+    }
+
+    /// Like [`new`](Self::new), for the server of `client`.
+    ///
+    /// # Errors
+    /// `proof` is not a valid header value.
+    pub fn with_client(client: AdminClient, proof: &str) -> Result<SourceServer, SourceError> {
         let invalid = |_| SourceError::Denied("the credentials contain a control character".to_owned());
         Ok(SourceServer {
-            port: AdminClient::new(address)
-                .with_authorization(HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?),
+            port: client.with_authorization(HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?),
             backup_id: 0,
             epoch: None,
         })

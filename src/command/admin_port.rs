@@ -38,11 +38,11 @@ pub(super) struct AdminPort(AdminClient);
 
 impl AdminPort {
     /// Creates a client that is not yet connected. Without credentials, the server identifies it by its IP address.
-    pub(super) fn new(address: &str, credentials: &Credentials) -> Result<AdminPort, String> {
+    pub(super) fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, String> {
         let proof = credentials.0.as_ref().map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
         let header = HeaderValue::from_bytes(proof.trim_end().as_bytes());
         let header = header.map_err(|_| "the credentials contain a control character")?;
-        Ok(AdminPort(AdminClient::new(address.trim()).with_authorization(header)))
+        Ok(AdminPort(client.with_authorization(header)))
     }
 
     pub(super) async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
@@ -85,7 +85,7 @@ impl AdminPort {
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         match (status, fields["error"].as_str()) {
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(reason)) => Err(AdminError::Rejected(format!(
-                "{address}: {reason}. The command needs all permissions on the znode /: pass credentials with --auth-file"
+                "{address}: {reason}. The command needs all permissions on the znode /: check the credentials in --auth-file"
             ))),
             (status, Some(reason)) if status.is_client_error() => {
                 Err(AdminError::Rejected(format!("{address}: {reason}")))

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use backup::admin_client::AdminClient;
 use backup::point_in_time::time_ago;
 use backup::runner::{BackupRound, BackupRoundError, BackupRunner};
 use backup::source::{SourceError, SourceServer};
@@ -18,6 +19,8 @@ use output::{errln, outln};
 use storage::LockError;
 use tokio::time::sleep;
 
+use super::targets::Targets;
+
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a failure that needs an operator, such as a full disk.
@@ -26,7 +29,8 @@ const RETRY: Duration = Duration::from_secs(10);
 /// Back up a running server to a directory.
 ///
 /// The first run takes a snapshot. Later runs fetch the transaction log since the previous run, so that any state in
-/// between can be restored. The data is fetched through the server's admin port (admin.serverPort).
+/// between can be restored. The data is fetched through the server's admin port (admin.serverPort). If several
+/// members are selected, and one fails or has no leader, the next is used.
 ///
 /// ZooKeeper 3.9 can be backed up too. It does not provide its log, so each run takes a new snapshot.
 #[derive(Debug, Args)]
@@ -35,7 +39,7 @@ const RETRY: Duration = Duration::from_secs(10);
 Examples:
   ringkeeper backup /backup/zookeeper
       Back up the server on this host once
-  ringkeeper backup --follow --keep 30d --auth-file /etc/ringkeeper/backup.auth --server one.example:8080,two.example:8080 /backup/zookeeper
+  ringkeeper backup --follow --keep 30d --auth-file /etc/ringkeeper/backup.auth --server one.example:2181,two.example:2181 /backup/zookeeper
       Back up continuously from any available member, and keep every state of the last 30 days
   ringkeeper verify /backup/zookeeper
       Check that the backup can be restored
@@ -45,9 +49,8 @@ pub(super) struct Arguments {
     /// Backup directory. It is created if it does not exist.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Admin addresses of members of one ensemble. If one fails or has no leader, the next is used.
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]", value_delimiter = ',', default_value = "127.0.0.1:8080")]
-    server: Vec<String>,
+    #[command(flatten)]
+    targets: Targets,
     /// Credentials with all permissions on the root znode, as in digest:super:password or sasl:user:password. By
     /// default, the client is identified by its IP address, which a server that requires authentication rejects.
     #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser, env = "RINGKEEPER_BACKUP_AUTH", hide_env_values = true)]
@@ -102,6 +105,11 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     if let Err(text) = check_dir(arguments) {
         return fail(&text, Exit::DataDirectory);
     }
+    let clients = if arguments.set_aside.is_some() { Ok(Vec::new()) } else { arguments.targets.clients() };
+    let clients = match clients {
+        Ok(clients) => clients,
+        Err(error) => return fail(&error, Exit::Unexpected),
+    };
     let store = match BackupStore::open(&arguments.dir) {
         Ok(store) => store,
         Err(LockError::Held { pid, .. }) => {
@@ -115,7 +123,7 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     if let Some(path) = &arguments.set_aside {
         return set_aside(&store, path).map_or_else(|error| fail(&error, Exit::Unexpected), |()| Exit::Success.into());
     }
-    let mut taker = match build_runner(arguments, store) {
+    let mut taker = match build_runner(arguments, clients, store) {
         Ok(taker) => taker,
         Err(error) => return fail(&error, Exit::Configuration),
     };
@@ -157,11 +165,15 @@ fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn build_runner(arguments: &Arguments, store: BackupStore) -> Result<BackupRunner, SourceError> {
+fn build_runner(
+    arguments: &Arguments,
+    clients: Vec<AdminClient>,
+    store: BackupStore,
+) -> Result<BackupRunner, SourceError> {
     let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
     let proof = credentials.map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
-    let mut sources = arguments.server.iter().map(|address| SourceServer::new(address.trim(), &proof));
-    let first = sources.next().expect("--server has a default")?;
+    let mut sources = clients.into_iter().map(|client| SourceServer::with_client(client, &proof));
+    let first = sources.next().expect("at least one server is selected")?;
     let mut taker = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
     sources.try_for_each(|source| source.map(|source| taker.add_source(source)))?;
     if arguments.allow_older {

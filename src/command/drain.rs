@@ -6,12 +6,14 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use admin::balance::messages::{DrainRequest, DrainStatus, Rate};
+use backup::admin_client::AdminClient;
 use clap::Args;
 use cli::command::credentials::Credentials;
 use output::{duration, outln};
 use tokio::time::sleep;
 
 use super::admin_port::{self, AdminPort};
+use super::targets::{self, Servers};
 
 /// The pause between two status queries.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,14 +30,23 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 #[command(after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.
 
 Examples:
-  ringkeeper drain one.example:8080
-      Empty a member before it is stopped
-  ringkeeper drain --undo one.example:8080
-      Let it accept clients again")]
+  ringkeeper drain 2 --server one.example:2181
+      Empty member 2 before it is stopped
+  ringkeeper drain --undo 2
+      Let it accept clients again, with the ensemble in RINGKEEPER_CONNECT
+  ringkeeper drain http://two.example:8080/
+      Select a member by its admin port")]
 pub(super) struct Arguments {
-    /// The member's admin address (admin.serverPort), as HOST:PORT.
-    #[arg(value_name = "MEMBER")]
-    member: String,
+    /// The member's server id, or its admin address (admin.serverPort) as HOST:PORT or as a URL.
+    #[arg(value_name = "MEMBER", required_unless_present = "member", conflicts_with = "member")]
+    target: Option<String>,
+    /// The member's server id, instead of MEMBER.
+    #[arg(long, value_name = "ID")]
+    member: Option<u64>,
+    /// Connect string of the ensemble in which the server id is looked up. [environment: RINGKEEPER_CONNECT] [default:
+    /// 127.0.0.1:2181]
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]")]
+    server: Vec<Servers>,
     /// End the drain. Clients that have left stay where they are.
     #[arg(long, conflicts_with_all = ["rate", "timeout", "force"])]
     undo: bool,
@@ -54,18 +65,29 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     admin_port::run(async {
-        let mut port = AdminPort::new(&arguments.member, &arguments.credentials)?;
+        let client = select(arguments)?;
+        let member = client.address().to_owned();
+        let mut port = AdminPort::new(client, &arguments.credentials)?;
         if arguments.undo {
             port.post::<DrainStatus>("undrain", ()).await?;
-            outln!("{} is not draining", arguments.member);
+            outln!("{member} is not draining");
             return Ok(());
         }
-        drain(&mut port, arguments).await
+        drain(&mut port, &member, arguments).await
     })
 }
 
-async fn drain(port: &mut AdminPort, arguments: &Arguments) -> Result<(), String> {
-    let Arguments { member, rate, timeout, force, .. } = arguments;
+fn select(arguments: &Arguments) -> Result<AdminClient, String> {
+    let target = arguments.target.as_deref().unwrap_or_default().trim();
+    match arguments.member.or(target.parse().ok()) {
+        Some(id) => Ok(targets::member(targets::ensemble(&arguments.server)?, id)),
+        None if arguments.server.is_empty() => targets::admin_address(target),
+        None => Err(format!("{target:?} is not a server id; pass an id, or omit --server")),
+    }
+}
+
+async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Result<(), String> {
+    let Arguments { rate, timeout, force, .. } = arguments;
     let deadline = Instant::now() + *timeout;
     let mut status: DrainStatus = port.post("drain", DrainRequest { rate: *rate, force: *force }).await?;
     let mut printed: Option<(DrainStatus, Instant)> = None;

@@ -11,7 +11,8 @@
 //! - The remaining subcommands are recipes built on znodes, such as locks and queues.
 //!
 //! Client commands share the options in `client_arguments`. Those that run another program do so as a `job`.
-//! `tls_options` decides which commands have the TLS options.
+//! `tls_options` decides which commands have the TLS options, and `targets` selects the servers of those that use admin
+//! ports. `help` groups the commands.
 //!
 //! Results go to stdout. Logs and error messages go to stderr.
 
@@ -26,6 +27,7 @@ mod detach;
 mod doctor;
 mod drain;
 mod export;
+mod help;
 mod import;
 mod manual;
 mod offline;
@@ -37,6 +39,7 @@ mod recover;
 mod repair;
 mod restore;
 mod server;
+mod targets;
 mod tls_options;
 mod tune;
 mod verify;
@@ -178,7 +181,7 @@ impl LogArguments {
 
 /// Returns the definition of the command line, from which the command reference is generated.
 pub fn definition() -> clap::Command {
-    tls_options::accept_everywhere(documented())
+    help::group_commands(tls_options::accept_everywhere(documented()))
 }
 
 /// Returns the definition without the hidden TLS options, which completion scripts would offer.

@@ -14,6 +14,7 @@ use cli::command::credentials::Credentials;
 use output::{duration, errln, outln};
 
 use super::admin_port::{self, AdminError, AdminPort};
+use super::targets::Targets;
 
 /// The command gives up after this many consecutive rounds in which the members were uneven and closed nothing.
 const FUTILE_ROUNDS_MAX: u32 = 3;
@@ -26,6 +27,8 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Sessions that own ephemerals, local sessions, ClickHouse and clients of `ringkeeper proxy` are spared. Nothing is closed
 /// while a member lags behind the leader. A member that receives none of the disconnected clients is left out.
 ///
+/// Only the selected members close connections. All other members are still destinations.
+///
 /// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
 #[derive(Debug, Args)]
 #[command(
@@ -33,15 +36,14 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 Observers that are left out do not count.
 
 Examples:
-  ringkeeper rebalance --server one.example:8080,two.example:8080,three.example:8080
+  ringkeeper rebalance --server one.example:2181 --all
       Even out the members after a rolling restart
   ringkeeper rebalance --dry-run
       Show how many connections each member has, and how many it would close"
 )]
 pub(super) struct Arguments {
-    /// Admin addresses of the members that may close connections. All other members are still destinations.
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]", value_delimiter = ',', default_value = "127.0.0.1:8080")]
-    server: Vec<String>,
+    #[command(flatten)]
+    targets: Targets,
     /// The most connections that each member closes per second.
     #[arg(long, value_name = "N", default_value = "50")]
     rate: Rate,
@@ -61,7 +63,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
 
 async fn rebalance(arguments: &Arguments) -> Result<(), String> {
     let deadline = Instant::now() + arguments.timeout;
-    let ports = arguments.server.iter().map(|address| AdminPort::new(address, &arguments.credentials));
+    let ports = arguments.targets.clients()?.into_iter().map(|client| AdminPort::new(client, &arguments.credentials));
     let mut ports = ports.collect::<Result<Vec<_>, _>>()?;
     let request = RebalanceRequest { rate: arguments.rate, dry_run: arguments.dry_run };
     let (mut futile_rounds, mut printed, mut settled_at) = (0, String::new(), Instant::now());
@@ -174,7 +176,7 @@ fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> String {
         let cause = if rounds.iter().any(|round| round.id == id) {
             "its clients are spared, or have been disconnected before"
         } else {
-            "it runs ZooKeeper, or its admin address is not in --server"
+            "it runs ZooKeeper, its admin port is unreachable, or it is not in --server (see --all)"
         };
         format!("member {id} has {excess} more than the mean, but {cause}")
     };

@@ -26,6 +26,7 @@ const CLIENT_COMMANDS: &[&str] = &[
     "cli top",
     "cli close-session 0x1",
     "transfer-leader",
+    "drain 2",
     "cli watch /",
     "lock /a -- true",
     "lock --timeout 1h /a -- true",
@@ -179,8 +180,10 @@ fn status_all_gives_only_advice_that_works() {
 #[test]
 fn the_tables_have_every_command() {
     let help = ringkeeper(&["--help"], None).stdout;
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    let names = lines.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
+    let lines = help.lines().skip_while(|line| !line.ends_with(':')).take_while(|line| *line != "Options:");
+    let names = lines
+        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
+        .filter_map(|line| line.split_whitespace().next());
     let checked = CLIENT_COMMANDS.iter().chain(ADMIN_COMMANDS).filter_map(|command| command.split(' ').next());
     let known: Vec<&str> = checked.chain(OTHER_COMMANDS.split(' ')).collect();
     assert_eq!(names.filter(|name| !known.contains(name)).collect::<Vec<_>>(), [""; 0]);
@@ -195,7 +198,12 @@ fn another_port_of_the_server_is_named() {
         start(settings.line("metricsProvider.httpHost", metrics.ip()).line("metricsProvider.httpPort", metrics.port()));
     check(CLIENT_COMMANDS, admin, "", ["is an HTTP port", USE_CLIENT_PORT]);
     check(CLIENT_COMMANDS, metrics, "", ["is an HTTP port", USE_CLIENT_PORT]);
-    check(ADMIN_COMMANDS, server.address(), "", ["is a client port", USE_ADMIN_PORT]);
+    check(
+        &["drain HOST:PORT", "doctor --output - zoo.cfg"],
+        server.address(),
+        "",
+        ["is a client port", USE_ADMIN_PORT],
+    );
     check(ADMIN_COMMANDS, metrics, "", ["the metrics port", USE_ADMIN_PORT]);
 }
 
@@ -213,6 +221,7 @@ fn another_service_is_named() {
     let greeter = mock("220 mail.example is ready\r\n");
     check(CLIENT_COMMANDS, greeter, "", ["another service", USE_CLIENT_PORT]);
     check(ADMIN_COMMANDS, greeter, "", ["another service", USE_ADMIN_PORT]);
+    check(&["drain 2", "backup backup"], mock("Zookeeper version: 3.9.5\n"), "", ["of ZooKeeper", "admin address"]);
     let web = mock("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi");
     check(ADMIN_COMMANDS, web, "", ["another service", USE_ADMIN_PORT]);
     check(&["status", "cli ls /"], mock(""), "", ["does not respond", USE_CLIENT_PORT]);

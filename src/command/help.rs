@@ -1,0 +1,67 @@
+//! Groups the commands in `ringkeeper --help`. clap has headings only for options.
+
+use clap::Command;
+
+const GROUPS: [(&str, &[&str]); 6] = [
+    ("Run servers", &["server", "dev", "proxy", "check-config"]),
+    ("Operate an ensemble", &["status", "reconfig", "transfer-leader", "drain", "rebalance"]),
+    (
+        "Back up, recover and migrate data",
+        &["backup", "verify", "restore", "repair", "recover", "detach", "import", "export"],
+    ),
+    (
+        "Use znodes and recipes",
+        &["cli", "lock", "elect", "semaphore", "barrier", "counter", "queue", "topic", "discover", "group", "config"],
+    ),
+    ("Measure and diagnose", &["bench", "tune", "doctor"]),
+    ("Other commands", &["completions", "version", "help"]),
+];
+/// clap adds the command `help` only when it parses.
+const ABOUT_HELP: &str = "Print this message, or the help of a command";
+const NAME_WIDTH: usize = 17;
+/// With the indentation and the name, a line has at most 80 columns.
+const ABOUT_WIDTH: usize = 61;
+
+/// Replaces the list of commands in the help of `root`.
+pub(super) fn group_commands(root: Command) -> Command {
+    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in GROUPS {
+        template += &format!("\n{header}{heading}:{header:#}\n");
+        for name in names {
+            let about = root.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string);
+            let about = wrap(about.as_deref().unwrap_or(ABOUT_HELP)).join(&format!("\n  {:NAME_WIDTH$}", ""));
+            template += &format!("  {literal}{name:NAME_WIDTH$}{literal:#}{about}\n");
+        }
+    }
+    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
+    root.help_template(template)
+}
+
+fn wrap(text: &str) -> Vec<String> {
+    let mut lines = Vec::<String>::new();
+    for word in text.split(' ') {
+        match lines.last_mut().filter(|line| line.len() + word.len() < ABOUT_WIDTH) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let mut root = crate::command::definition();
+        assert!(root.render_help().to_string().contains("\nOperate an ensemble:\n  status           Show"));
+        let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut names: Vec<&str> = visible.map(Command::get_name).collect();
+        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        names.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, names);
+    }
+}

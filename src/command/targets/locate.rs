@@ -1,0 +1,179 @@
+//! Finds a server's admin port from a client address or a server id (`admin::identity`). All functions block.
+//!
+//! No session is needed, so this also works at a member that is draining or has no leader.
+//!
+//! Invariant: nothing is guessed. A server is taken for a member only if it reports that member's id, and if the user has
+//! named it, or it reports the same ensemble id as the servers that the user has named.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use admin::identity::{COMMAND, INSTANCE_HEADER, Identity};
+use backup::admin_client::{Location, Locator};
+use client::connect_string::Address;
+use client::members::client_address;
+use client::roster::Roster;
+use client::survey::survey;
+use client::transport::{self, Stream};
+use client::wrong_port::{Port, diagnose};
+use futures_lite::future;
+
+/// The timeout for connecting, and for each read.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum length of a response's first line. An identity has about 120 bytes.
+const LINE_LEN_MAX: u64 = 1024;
+const UNSUPPORTED: &str =
+    "this is a client port of ZooKeeper or an older Ringkeeper; select the server by its admin address";
+
+/// Returns a locator for an address that is either a client port or an admin port.
+pub(super) fn any_port(server: Address) -> Locator {
+    let is_admin_port = AtomicBool::new(false);
+    Arc::new(move || {
+        if is_admin_port.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        // After a failure, the admin client connects to the address itself, and reports the cause.
+        let line = probe(&server).unwrap_or_default();
+        if line.starts_with(b"Zookeeper version") || line.starts_with(b"This ZooKeeper") {
+            return Err(UNSUPPORTED.to_owned());
+        }
+        is_admin_port.store(line.starts_with(b"HTTP/"), Ordering::Relaxed);
+        serde_json::from_slice(&line).ok().map(|identity| location(&server, &identity)).transpose()
+    })
+}
+
+/// Fails if `server` is the client port of a member, and names that member.
+pub(super) fn reject_client_port(server: &Address) -> Result<(), String> {
+    match serde_json::from_slice(&probe(server).unwrap_or_default()) {
+        Ok(Identity { id: Some(id), .. }) => Err(format!(
+            "this is a client port, at which member {id} has responded; to select that member, pass `{id} --server {server}`"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the ids of all members, and at least one.
+pub(super) fn member_ids(servers: &[Address]) -> Result<Vec<u64>, String> {
+    let ids: Vec<u64> = Ensemble::ask(servers)?.listed.into_keys().collect();
+    if ids.is_empty() {
+        return Err(
+            "no server provides the member list without credentials; use --server or --member instead of --all".into(),
+        );
+    }
+    Ok(ids)
+}
+
+/// Fails if the member list lacks one of `ids`. A list that is unavailable is no error, because a command may retry.
+pub(super) fn check_ids(servers: &[Address], ids: &[u64]) -> Result<(), String> {
+    let Ok(members) = member_ids(servers) else { return Ok(()) };
+    let unknown = ids.iter().find(|id| !members.contains(id));
+    unknown.map_or(Ok(()), |id| Err(format!("member {id}: {}", no_such_member(members.iter()))))
+}
+
+/// Finds the admin port of the member `id`.
+pub(super) fn member(servers: &[Address], id: u64) -> Result<Location, String> {
+    let ensemble = Ensemble::ask(servers)?;
+    let listed = ensemble.listed_member(id);
+    let named = ensemble.named.iter().filter(|(_, identity)| identity.id == Some(id));
+    // The listed address is preferred, because a named one may belong to a proxy on another host.
+    let mut found = listed.iter().chain(named);
+    let Some((server, identity)) = found.next() else { return Err(listed.err().unwrap_or_default()) };
+    match found.find(|(_, other)| other.instance != identity.instance) {
+        Some((other, _)) => Err(format!("both {server} and {other} have this id; pass an admin address instead")),
+        None => location(server, identity),
+    }
+}
+
+/// What the servers that the user has named report.
+struct Ensemble {
+    id: Option<u64>,
+    /// The members among those servers that have responded.
+    named: Vec<(Address, Identity)>,
+    /// The client address of each member. Empty if the servers withhold the member list.
+    listed: BTreeMap<u64, Address>,
+}
+
+impl Ensemble {
+    fn ask(servers: &[Address]) -> Result<Ensemble, String> {
+        let (mut named, mut problems) = (Vec::new(), Vec::new());
+        for (server, response) in servers.iter().zip(future::block_on(survey(servers, identify))) {
+            match response {
+                Ok(Identity { id: None, .. }) => {
+                    problems.push(format!("{server} is standalone, so select it by its admin address"))
+                }
+                Ok(identity) => named.push((server.clone(), identity)),
+                Err(error) => problems.push(format!("{server}: {error}")),
+            }
+        }
+        let responding: Vec<Address> = named.iter().map(|(server, _)| server.clone()).collect();
+        let known = responding
+            .first()
+            .ok_or_else(|| format!("cannot look up members; check --server: {}", problems.join("; ")))?;
+        let ids: BTreeSet<u64> = named.iter().filter_map(|(_, identity)| identity.ensemble).collect();
+        if ids.len() > 1 {
+            return Err("the servers belong to different ensembles; list only one ensemble in --server".to_owned());
+        }
+        let mut roster = Roster::default();
+        future::block_on(roster.ask(&responding));
+        // The list has only plaintext ports.
+        let tls_port = transport::process_wide().map(|_| known.port);
+        let listed = roster.list.iter().flat_map(|list| list.members()).map(|(id, spec)| {
+            let address = client_address(spec, known);
+            (id.to_u64(), Address { port: tls_port.unwrap_or(address.port), ..address })
+        });
+        Ok(Ensemble { id: ids.first().copied(), named, listed: listed.collect() })
+    }
+
+    /// Returns the server at the address that the member list has for `id`, if it is that member.
+    fn listed_member(&self, id: u64) -> Result<(Address, Identity), String> {
+        let cause = match self.listed.get(&id).map(|server| (server, identify(server))) {
+            None if self.listed.is_empty() => "no server provides the member list without credentials".to_owned(),
+            None => return Err(no_such_member(self.listed.keys())),
+            Some((server, Ok(found))) if found.id == Some(id) && self.id.is_some() && found.ensemble == self.id => {
+                return Ok((server.clone(), found));
+            }
+            Some((server, Ok(_))) => format!("the server at {server} does not confirm that it is this member"),
+            Some((server, Err(error))) => format!("{server}: {error}"),
+        };
+        Err(format!("{cause}. Check that the member runs, and list its client address in --server"))
+    }
+}
+
+fn no_such_member<'m>(members: impl Iterator<Item = &'m u64>) -> String {
+    format!("there is no such member; the members are {}", members.map(u64::to_string).collect::<Vec<_>>().join(", "))
+}
+
+fn location(server: &Address, identity: &Identity) -> Result<Location, String> {
+    let admin = identity.admin.ok_or("the server has no admin port; set admin.enableServer=true")?;
+    let host = if admin.ip().is_unspecified() { server.host.clone() } else { admin.ip().to_string().into() };
+    let address = Address { host, port: admin.port() };
+    Ok(Location { address, host: server.host.clone(), marker: (INSTANCE_HEADER, identity.instance.clone()) })
+}
+
+/// Asks a client port for the server's identity. An error names the cause.
+fn identify(server: &Address) -> io::Result<Identity> {
+    let unsupported = |_| io::Error::other(UNSUPPORTED);
+    probe(server).and_then(|line| serde_json::from_slice(&line).map_err(unsupported)).map_err(|error| {
+        let diagnosis = diagnose(server, Port::Client, transport::process_wide()).map(|found| found.to_string());
+        diagnosis.or_else(|| transport::explain(&error)).map_or(error, io::Error::other)
+    })
+}
+
+/// Sends a request to which both a client port and an HTTP port respond, and returns the first line of the response.
+fn probe(server: &Address) -> io::Result<Vec<u8>> {
+    let mut socket = Err(io::Error::other("the name has no address"));
+    for address in (&*server.host, server.port).to_socket_addrs()? {
+        socket = socket.or_else(|_| TcpStream::connect_timeout(&address, TIMEOUT));
+    }
+    let socket = socket?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    let mut stream = Stream::open(socket, &server.host)?;
+    stream.write_all(format!("{COMMAND} HTTP/1.0\r\n\r\n").as_bytes())?;
+    let mut line = Vec::new();
+    BufReader::new(stream.take(LINE_LEN_MAX)).read_until(b'\n', &mut line)?;
+    Ok(line)
+}
