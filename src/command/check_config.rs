@@ -11,6 +11,7 @@ use config::{Config, EffectiveSetting, LoadError, LoadedConfig};
 use output::cause::with_cause;
 use output::errln;
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 use tuning::Plan;
 use tuning::host::{Finding, Severity};
 
@@ -35,6 +36,9 @@ pub(super) struct Arguments {
     /// so the command fails if the server could not start again with this file.
     #[arg(long, value_name = "PID", value_parser = value_parser!(i32).range(1..))]
     reload: Option<i32>,
+    /// Print one line of JSON per setting.
+    #[arg(long, conflicts_with = "reload")]
+    json: bool,
     /// Configuration file to check.
     #[arg(value_name = "zoo.cfg")]
     path: PathBuf,
@@ -51,7 +55,7 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
     match planned {
         Ok((plan, LoadedConfig { config, warnings, effective })) => {
             warnings.iter().for_each(|warning| errln!("warning: {warning}"));
-            let shown = show(&effective);
+            let shown = show(&effective, arguments.json);
             let would_start = check_startup(&config, &preflight::unmet_requirements(&config, &plan));
             // A failed check takes precedence over a failure to print the settings.
             would_start.and(shown).map_or_else(ExitCode::from, |()| Exit::Success.into())
@@ -98,8 +102,8 @@ fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
     })
 }
 
-fn show(effective: &[EffectiveSetting]) -> Result<(), Exit> {
-    match print(effective) {
+fn show(effective: &[EffectiveSetting], as_json: bool) -> Result<(), Exit> {
+    match print(effective, as_json) {
         // A closed pipe, as with `head`, is not an error: the configuration is still valid.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             errln!("error: cannot write the settings: {error}");
@@ -109,10 +113,15 @@ fn show(effective: &[EffectiveSetting]) -> Result<(), Exit> {
     }
 }
 
-fn print(effective: &[EffectiveSetting]) -> io::Result<()> {
+fn print(effective: &[EffectiveSetting], as_json: bool) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for setting in effective {
-        writeln!(out, "{setting}")?;
+        let EffectiveSetting { key, value, origin } = setting;
+        if as_json {
+            writeln!(out, "{}", json!({ "key": key, "value": value, "origin": origin.to_string() }))?;
+        } else {
+            writeln!(out, "{setting}")?;
+        }
     }
     out.flush()
 }

@@ -8,6 +8,7 @@ use backup::verify::{VerifiedRange, verify};
 use clap::Args;
 use cli::command::exit::Exit;
 use output::{errln, outln};
+use serde_json::json;
 use tree::owner::OwnerRules;
 use tree::tree::TreeOptions;
 
@@ -24,18 +25,31 @@ pub(super) struct Arguments {
     /// Backup directory, or one of its timelines.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
+    /// Print one line of JSON per range of states.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn run(arguments: &Arguments) -> ExitCode {
     // Always enable TTL znodes: this has no effect if the backup contains none.
     let options = TreeOptions { owners: OwnerRules { extended_types: true, ..OwnerRules::default() }, digest: true };
-    match verify(&arguments.dir, options, |proven| print_range(&proven)) {
+    let print = if arguments.json { print_json } else { print_range };
+    match verify(&arguments.dir, options, |proven| print(&proven)) {
         Ok(()) => Exit::Success.into(),
         Err(broken) => {
             errln!("error: {broken}");
             Exit::Unexpected.into()
         }
     }
+}
+
+fn print_json(proven: &VerifiedRange) {
+    let VerifiedRange { dir, first, last, last_time, snapshots, txns, nodes, compared } = proven;
+    let range = json!({
+        "timeline": dir.to_string_lossy(), "first_zxid": first.to_string(), "last_zxid": last.to_string(),
+        "until_ms": last_time, "snapshots": snapshots, "transactions": txns, "nodes": nodes, "digests": compared,
+    });
+    outln!("{range}");
 }
 
 fn print_range(proven: &VerifiedRange) {

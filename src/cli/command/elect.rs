@@ -8,6 +8,7 @@ use output::duration;
 use output::outln;
 use recipe::election::candidates;
 use recipe::lock::{Lock, Mode};
+use serde_json::json;
 
 use super::client_arguments::node_path;
 use super::job::{CommandInput, Job, owner};
@@ -45,6 +46,9 @@ pub struct Arguments {
     /// Instead of joining, list the candidates in order, starting with the leader.
     #[arg(long, conflicts_with_all = ["id", "again", "timeout", "command"])]
     show: bool,
+    /// With --show, print one JSON object per line.
+    #[arg(long, requires = "show", conflicts_with = "command")]
+    json: bool,
     #[command(flatten)]
     client: RecipeArguments,
     /// Command to run, with its arguments.
@@ -57,7 +61,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let path = &arguments.path;
     if arguments.show {
         return arguments.client.run(async |client| {
-            candidates(client, path).await?.iter().for_each(|candidate| outln!("{candidate}"));
+            for (position, id) in candidates(client, path).await?.iter().enumerate() {
+                if arguments.json {
+                    outln!("{}", json!({ "id": id, "leads": position == 0 }));
+                } else {
+                    outln!("{id}");
+                }
+            }
             Ok(ExitCode::SUCCESS)
         });
     }
