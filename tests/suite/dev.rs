@@ -1,5 +1,7 @@
 //! `ringkeeper dev`: the tutorial, how it stops, and how it fails. No test uses the default ports.
 
+mod addressing;
+mod listings;
 mod tutorial;
 
 use std::fs::{self, File};
@@ -29,11 +31,17 @@ struct Row {
 
 impl Dev {
     fn spawn(words: &[&str]) -> Dev {
+        // The tests themselves may run under nohup.
+        Dev::spawn_under(&["env", "--default-signal=HUP"], words)
+    }
+
+    fn spawn_under(wrapper: &[&str], words: &[&str]) -> Dev {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         let temporary = folder.path().join("tmp \\ é");
         fs::create_dir(&temporary).expect("the folder is ours");
         let output = File::create(folder.path().join("output")).expect("the folder is ours");
-        let mut command = Command::new(binary());
+        let mut command = Command::new(wrapper[0]);
+        command.args(&wrapper[1..]).arg(binary());
         command.args(["dev", "-Dringkeeper.suspectAfterMs=8000"]).args(words).env("TMPDIR", temporary);
         command.stdin(Stdio::null()).stdout(output.try_clone().expect("it can be duplicated")).stderr(output);
         Dev { process: without_host_env(&mut command).spawn().expect("it starts"), folder }
@@ -125,6 +133,28 @@ fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
         assert!(dev.wait().success(), "{}", dev.output());
         dev.assert_nothing_is_left();
     }
+}
+
+#[test]
+fn a_property_takes_effect_or_causes_a_warning() {
+    let words =
+        "--members 1 --port 0 -DtickTime=500 -Dzookeeper.4lw.commands.whitelist=ruok -Dzookeeper.admin.serverPort=1";
+    let dev = Dev::start(&words.split(' ').collect::<Vec<_>>());
+    let address = dev.rows()[0].clients.parse().unwrap();
+    assert!(ask(address, "conf").unwrap().contains("tickTime=500\n"));
+    assert!(ask(address, "mntr").unwrap().contains("not in the whitelist"));
+    assert!(dev.output().contains("warning: -Dzookeeper.admin.serverPort: has no effect"), "{}", dev.output());
+}
+
+#[test]
+fn sighup_is_ignored_under_nohup() {
+    let mut dev = Dev::spawn_under(&["nohup"], &["--members", "1", "--port", "0"]);
+    dev.wait_for("RINGKEEPER_CONNECT=");
+    dev.signal("HUP");
+    signal("KILL", &dev.rows()[0].pid);
+    dev.wait_for("member 1 has exited");
+    dev.signal("USR1");
+    dev.wait_for("member 1 is restarted");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 
 use super::client_arguments::report_exit;
+use super::signals::unless_ignored;
 use member::Member;
 use setup::Setup;
 
@@ -31,8 +32,8 @@ const STOP_SIGNALS: [i32; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
 /// Run a temporary ensemble on this host, for trying things out.
 ///
 /// The members listen on 127.0.0.1 and keep their data in a temporary directory. Every client may use all four-letter
-/// commands and change the ensemble. Ctrl-C, SIGTERM or SIGHUP stops the members and removes the directory. A member
-/// that exits stays down until SIGUSR1 restarts it.
+/// commands and change the ensemble. Ctrl-C, SIGTERM or SIGHUP stops the members and removes the directory. Under
+/// nohup, SIGHUP is ignored. A member that exits stays down until SIGUSR1 restarts it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper dev
@@ -47,7 +48,8 @@ pub struct Arguments {
     /// ZooKeeper's usual ports are used. A port that is taken is replaced by a free one.
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// Set a property on every member, as in -Dringkeeper.suspectAfterMs=5000. May be repeated.
+    /// Set a property on every member, as in -DtickTime=500. May be repeated. The members' addresses, their data
+    /// directories and the super user cannot be changed.
     #[arg(short = 'D', value_name = "NAME=VALUE")]
     define: Vec<String>,
 }
@@ -64,9 +66,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 fn serve(arguments: &Arguments) -> Result<(), String> {
-    let signals = Signals::new(STOP_SIGNALS.into_iter().chain([SIGCHLD, SIGUSR1]));
+    let signals = Signals::new(unless_ignored(&STOP_SIGNALS).into_iter().chain([SIGCHLD, SIGUSR1]));
     let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
     let Some(mut ensemble) = start(arguments, &mut signals)? else { return Ok(()) };
+    ensemble.members[0].define_warnings().iter().for_each(|warning| errln!("warning: {warning}"));
     outln!("{}", ensemble.summary());
     loop {
         ensemble.report_exits();
@@ -82,10 +85,11 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
 
 /// Starts an ensemble, and waits until it serves. Returns `None` if a signal interrupts that.
 fn start(arguments: &Arguments, signals: &mut Signals) -> Result<Option<Ensemble>, String> {
+    let (settings, defines) = setup::apply_defines(&arguments.define);
     let mut attempt = 1;
     loop {
-        let setup = Setup::create(arguments.members, arguments.port)?;
-        let members = setup.members().map(|(id, ports, dir)| Member::start(id, ports, dir, &arguments.define));
+        let setup = Setup::create(arguments.members, arguments.port, &settings)?;
+        let members = setup.members().map(|(id, ports, dir)| Member::start(id, ports, dir, &defines));
         let mut ensemble = Ensemble { members: members.collect::<Result<_, _>>()?, setup };
         match ensemble.wait_until_serving(signals) {
             Ok(true) => return ensemble.setup.allow_changes().map(|()| Some(ensemble)),

@@ -72,6 +72,16 @@ impl Member {
         Some(status)
     }
 
+    /// Returns what the member has logged about its `-D` options, such as that one has no effect.
+    pub fn define_warnings(&self) -> Vec<String> {
+        let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
+        let warning = |define: &String| {
+            let start = log.find(&format!("{}: ", define.split('=').next()?))?;
+            log[start..].lines().next().map(str::to_owned)
+        };
+        self.defines.iter().filter_map(warning).collect()
+    }
+
     pub fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();

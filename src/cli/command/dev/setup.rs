@@ -1,5 +1,6 @@
 //! The ports, files and permissions of a `dev` ensemble.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,6 @@ maxClientCnxns=0
 standaloneEnabled=false
 reconfigEnabled=true
 4lw.commands.whitelist=*
-admin.serverAddress=127.0.0.1
 ringkeeper.layout=single
 ringkeeper.log.segmentSizeKb=20480
 ";
@@ -58,13 +58,13 @@ pub(super) struct Setup {
 
 impl Setup {
     /// Chooses the ports, and writes the members' files. `first_port` is the value of `--port`.
-    pub fn create(count: u8, first_port: Option<u16>) -> Result<Setup, String> {
+    pub fn create(count: u8, first_port: Option<u16>, settings: &str) -> Result<Setup, String> {
         let ports = choose_ports(count, first_port).map_err(|error| format!("cannot find free ports: {error}"))?;
         let create = || -> io::Result<Setup> {
             let directory = TempDir::with_prefix_in("ringkeeper-dev-", env::temp_dir().canonicalize()?)?;
             fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o700))?;
             let setup = Setup { directory, ports, credentials: format!("super:{}", random::nonce()) };
-            setup.write_files().map(|()| setup)
+            setup.write_files(settings).map(|()| setup)
         };
         create().map_err(|error| {
             format!(
@@ -104,7 +104,7 @@ impl Setup {
         self.directory.close().map_err(|error| format!("cannot remove the temporary directory: {error}"))
     }
 
-    fn write_files(&self) -> io::Result<()> {
+    fn write_files(&self, settings: &str) -> io::Result<()> {
         let line = |(id, Ports { client, quorum, election, .. }, _): (u8, Ports, PathBuf)| {
             format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n")
         };
@@ -114,12 +114,35 @@ impl Setup {
             let data_dir = directory.join("data");
             fs::create_dir_all(&data_dir)?;
             fs::write(data_dir.join("myid"), format!("{id}\n"))?;
-            let own = format!("dataDir={}\nadmin.serverPort={admin}\n", escaped(&data_dir.to_string_lossy()));
+            let own = format!(
+                "dataDir={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n",
+                escaped(&data_dir.to_string_lossy())
+            );
             let super_user = format!("DigestAuthenticationProvider.superDigest=super:{digest}\n");
-            fs::write(directory.join(CONFIG_FILE), [&own, SETTINGS, &super_user, &list].concat())?;
+            fs::write(directory.join(CONFIG_FILE), [&own, settings, &super_user, &list].concat())?;
         }
         Ok(())
     }
+}
+
+/// Returns [`SETTINGS`] with the values that `defines` set, and the remaining definitions. A server prefers its file to a
+/// `-D` option, so those values must be in the file.
+pub(super) fn apply_defines(defines: &[String]) -> (String, Vec<String>) {
+    let mut settings: BTreeMap<&str, &str> = SETTINGS.lines().filter_map(|line| line.split_once('=')).collect();
+    let mut remaining = Vec::new();
+    for define in defines {
+        let (name, value) = define.split_once('=').unwrap_or((define, ""));
+        match settings.get_mut(name.strip_prefix("zookeeper.").unwrap_or(name)) {
+            Some(setting) => *setting = value,
+            None => remaining.push(define.clone()),
+        }
+    }
+    let line = |(key, value): (&str, &str)| {
+        // `dev` finds out with `conf` whether a member serves.
+        let required = if key == "4lw.commands.whitelist" && value != "*" { ",conf" } else { "" };
+        format!("{key}={}{required}\n", escaped(value))
+    };
+    (settings.into_iter().map(line).collect(), remaining)
 }
 
 /// Escapes a value for a Java properties file.
