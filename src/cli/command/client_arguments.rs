@@ -48,7 +48,8 @@ pub struct ClientArguments {
         global = true,
         env = "RINGKEEPER_CONNECT",
         value_name = "HOST:PORT[,HOST:PORT…][/CHROOT]",
-        default_value = "127.0.0.1:2181"
+        default_value = "127.0.0.1:2181",
+        value_parser = connect_string
     )]
     pub server: ConnectString,
     #[command(flatten)]
@@ -232,6 +233,13 @@ pub fn report_exit(ended: Result<ExitCode, CommandError>) -> ExitCode {
 /// If `text` is not a duration, or does not fit the protocol.
 pub fn session_timeout_ms(text: &str) -> Result<u32, String> {
     u32::try_from(duration::to_millis(duration::millis(text)?)).map_err(|_| "expected at most 49 days".to_owned())
+}
+
+fn connect_string(text: &str) -> Result<ConnectString, String> {
+    if text.contains("://") {
+        return Err("found a URL; expected the address of a client port, as in one.example:2181".to_owned());
+    }
+    text.parse::<ConnectString>().map_err(|error| error.to_string())
 }
 
 /// Parses a znode path other than the root.
