@@ -250,7 +250,11 @@ pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
 pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedAcls) -> Result<(), CliError> {
     let Some((name, rest)) = words.split_first() else { return Ok(()) };
     let command = find(name)?;
-    let given = command.parse(rest)?;
+    let mut given = command.parse(rest)?;
+    // Not for `set`, where a final number may be part of an unquoted value.
+    if matches!(command.name, "delete" | "setAcl") && given.words.len() > *command.args.end() {
+        given.take_trailing_version();
+    }
     if given.has("help") {
         return help(cli, Some(name));
     }

@@ -64,6 +64,15 @@ impl ParsedArgs {
         self.options.iter().rev().find(|(option, _)| *option == name).map(|(_, value)| value.as_str())
     }
 
+    /// Treats a final number as the value of `-v`, as in zkCli's old form `delete /a 3`.
+    pub(super) fn take_trailing_version(&mut self) {
+        if !self.has("v")
+            && let Some(version) = self.words.pop_if(|word| word.parse::<i32>().is_ok())
+        {
+            self.options.push(("v", version));
+        }
+    }
+
     /// Returns all values of a repeated option, separated by commas.
     pub(super) fn joined(&self, name: &str) -> Option<String> {
         let values = self.options.iter().filter(|(option, _)| *option == name).map(|(_, value)| value.clone());

@@ -47,6 +47,21 @@ fn surplus_arguments_and_missing_paths_are_errors() {
     assert_eq!(stdout_of(&server, &["export", "/a"]), before);
 }
 
+/// Regression: zkCli's old form was refused as a surplus argument. Before that, the version was ignored.
+#[test]
+fn a_version_may_follow_the_arguments_of_delete_and_set_acl() {
+    let server = start(Settings::new());
+    fill(&server);
+    for line in ["delete /a/d 0 0", "delete -v 0 /a/d 1", "delete /a/d /a/b/c 0", "set /a/d retries 0"] {
+        refused(&run_cli(&server, &split(line)), "too many arguments");
+    }
+    for line in ["setAcl /a/d world:anyone:ra", "delete /a/d"] {
+        refused(&run_cli(&server, &split(&format!("{line} 7"))), "version No is not valid");
+        stdout_of(&server, &split(&format!("{line} 0")));
+    }
+    refused(&run_cli(&server, &["get", "/a/d"]), "Node does not exist");
+}
+
 #[test]
 fn watch_options_all_take_effect() {
     let server = start(Settings::new());
