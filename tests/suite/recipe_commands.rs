@@ -134,7 +134,7 @@ fn text_is_a_binary_counter_only_if_the_form_is_given() {
 #[test]
 fn listing_a_missing_path_is_reported() {
     let scripts = Scripts::new();
-    scripts.expect("$RK queue list /typo", 1, "there is no queue at /typo");
+    scripts.expect("$RK queue list /typo", 0, "warning: there is no queue at /typo");
     scripts.expect("$RK group list /typo", 0, "warning: /typo does not exist");
     scripts.expect("$RK discover list /typo", 0, "warning: /typo does not exist");
 }

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::future::poll_fn;
 use std::io::{self, Read};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::process::ExitCode;
@@ -109,7 +110,19 @@ impl Input {
         Ok(())
     }
 
-    fn path(&self) -> &Path {
+    /// Opens the input if `--lines` is given and it is a regular file. Standard input shares the result's position.
+    pub(super) fn regular_file_of_lines(&self) -> Option<File> {
+        let file = match self.path() {
+            _ if !self.lines => return None,
+            path if path == Path::new(STDIN) => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
+            // Opening a named pipe would wait for its writer, and closing it would end that writer.
+            path if path.is_file() => File::open(path).ok()?,
+            _ => return None,
+        };
+        file.metadata().ok()?.is_file().then_some(file)
+    }
+
+    pub(super) fn path(&self) -> &Path {
         self.file.as_deref().unwrap_or(Path::new(STDIN))
     }
 }
@@ -142,7 +155,7 @@ fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     Ok(if path == Path::new(STDIN) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) })
 }
 
-fn read_error(path: &Path, error: &io::Error) -> CommandError {
+pub(super) fn read_error(path: &Path, error: &io::Error) -> CommandError {
     let name = if path == Path::new(STDIN) { "standard input".into() } else { path.to_string_lossy() };
     format!("cannot read {name}: {error}").into()
 }

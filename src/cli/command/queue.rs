@@ -1,5 +1,7 @@
 //! `queue`: a distributed work queue with priorities.
 
+mod file;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -7,14 +9,15 @@ use clap::{Args, Subcommand};
 use output::duration;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
-use recipe::queue::{Item, PRIORITY, PRIORITY_MAX, Queue};
+use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
+use serde_json::json;
 
-use super::client_arguments::node_path;
+use super::client_arguments::{node_path, report_exit};
 use super::input::Input;
 use super::job::{CommandInput, Job, owner};
 use super::recipe_arguments::RecipeArguments;
 
-/// The most lines that `push --lines` sends in one transaction.
+/// The most lines that `push --lines` sends in one transaction, unless it sends a whole file.
 const BATCH_LEN_MAX: usize = 250;
 const CLAIM_LOST: &str = "the claim on the item was lost before the item was removed; it may be delivered again";
 
@@ -42,7 +45,10 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Add items to the queue: all of them or none, unless --lines is given.
+    /// Add items to the queue: all of them or none.
+    ///
+    /// With --lines, input from a pipe or a terminal is sent as it arrives. A file that is too large for one request is
+    /// sent in parts, with a warning.
     Push {
         #[command(flatten)]
         place: QueuePath,
@@ -75,7 +81,13 @@ enum Action {
         command: Vec<String>,
     },
     /// List the items in delivery order, with their priority, sequence number and state (waits or taken).
-    List(QueuePath),
+    List {
+        #[command(flatten)]
+        place: QueuePath,
+        /// Print one JSON object per line.
+        #[arg(long)]
+        json: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -90,6 +102,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Push { place, input, priority } => {
+            match file::push(client, input, &place.path, *priority) {
+                Ok(file::Outcome::Pushed) => return ExitCode::SUCCESS,
+                Ok(file::Outcome::MustStream) => {}
+                Err(error) => return report_exit(Err(error)),
+            }
             let open = |session: &_| Queue::new(session, &place.path, &owner());
             input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
                 queue.push(&items.iter().map(Vec::as_slice).collect::<Vec<_>>(), *priority).await?;
@@ -97,16 +114,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 Ok(())
             })
         }
-        Action::List(place) => client.run(async |session| {
+        Action::List { place, json } => client.run(async |session| {
             let path = &place.path;
             if session.exists(&format!("{path}/entries"), false).await?.is_none() {
-                return Err(format!("there is no queue at {path}").into());
+                errln!("warning: there is no queue at {path}: nothing has been pushed yet, or the path is wrong");
             }
             let queue = Queue::new(session, path, &owner());
-            for entry in queue.list(false).await? {
-                let state = if entry.is_taken { "taken" } else { "waits" };
-                outln!("{:3} {:010} {state}", entry.priority, entry.number);
-            }
+            queue.list(false).await?.iter().for_each(|entry| show(entry, *json));
             Ok(ExitCode::SUCCESS)
         }),
         Action::Pop { place, timeout } => Job::execute(client, *timeout, async |job| {
@@ -155,4 +169,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, super::client_arguments::CommandError> {
     let give_up = job.deadline();
     job.wait(queue.take(give_up), || format!("timed out: no item is available in {path}")).await
+}
+
+fn show(entry: &Entry, as_json: bool) {
+    if as_json {
+        outln!("{}", json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken }));
+    } else {
+        outln!("{:3} {:010} {}", entry.priority, entry.number, if entry.is_taken { "taken" } else { "waits" });
+    }
 }

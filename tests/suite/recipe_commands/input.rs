@@ -84,3 +84,29 @@ fn values_are_read_from_files_as_editors_save_them() {
     until("the instance", || scripts.stdout("$RK discover list /s --json").contains(r#""payload":[1]"#));
     scripts.expect("$RK discover register /s --payload-file text", 1, "line 1");
 }
+
+/// Regression: a file was sent in batches like a pipe, so a failure left its first lines in the queue.
+#[test]
+fn the_lines_of_a_file_are_pushed_in_one_transaction() {
+    let scripts = Scripts::new();
+    scripts.stdout("seq 600 > lines; seq 30001 > many");
+    for (queue, source) in [("/a", "< lines"), ("/b", "--file lines")] {
+        let script = format!(
+            "$RK queue push {queue} --lines {source}
+            for n in 000 599; do $RK cli stat {queue}/entries/entry-100-0000000$n; done | grep cZxid | uniq -d | wc -l"
+        );
+        assert_eq!(scripts.stdout(&script), "1\n");
+    }
+    scripts.expect("$RK queue push /q --lines < many", 1, "at most 30000 lines");
+    assert_eq!(scripts.stdout("$RK queue list /q"), "");
+}
+
+#[test]
+fn a_file_that_exceeds_one_request_is_pushed_only_if_every_line_fits() {
+    let scripts = Scripts::new();
+    scripts.stdout(r"printf '%600000s\n' header a b > large; printf 'a\n%2000000s\n' b > long");
+    scripts.expect("$RK queue push /q --lines < long", 1, "too large");
+    assert_eq!(scripts.stdout("$RK queue list /q"), "");
+    scripts.expect("(head -n 1 > /dev/null; $RK queue push /q --lines) < large", 0, "sent in parts");
+    assert_eq!(scripts.stdout("$RK queue list /q | wc -l; $RK queue pop /q | tr -d ' '"), "2\na\n");
+}
