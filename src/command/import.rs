@@ -7,6 +7,7 @@ use std::{fs, io};
 use clap::Args;
 use codec::java_dir::{self, ImportedState, LOG, LogDir, UnreadableData, VERSION_DIR, version_dir};
 use config::Config;
+use data_dir::offline::export::read_unchanged_export;
 use data_dir::offline::import;
 use data_dir::offline::owner::as_caller;
 use data_dir::recovery::data_paths::is_same_dir;
@@ -54,6 +55,11 @@ pub(super) fn run(arguments: &Arguments) -> ExitCode {
         let is_empty = |dir: &Path| fs::read_dir(dir.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none());
         let is_unused = as_caller(|| expected.is_some_and(is_empty));
         let read = |options| {
+            if !log.as_deref().is_some_and(has_log)
+                && let Some(found) = read_unchanged_export(data_dir, options)
+            {
+                return Ok(found);
+            }
             let path = log.as_deref().map_or_else(|| find_log(data_dir, config), Ok)?;
             let searched = log.is_none().then_some(&*config.local.data_log_dir);
             let also_searched = searched.filter(|dir| !is_same_dir(dir, path) && !has_log(dir));

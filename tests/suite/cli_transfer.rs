@@ -126,7 +126,7 @@ fn a_copy_of_an_ensemble_is_another_ensemble() {
     ringkeeper(&["export", &original.config_path().display().to_string(), &files], None).expect_success("export");
     let zoo_cfg = copy.directory().join("import.cfg");
     fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=1\n", copy.data_dir().display())).expect("it is ours");
-    ringkeeper(&["import", "--allow-incomplete", &files], Some(&zoo_cfg)).expect_success("import");
+    ringkeeper(&["import", &files], Some(&zoo_cfg)).expect_success("import");
     original.restart();
     copy.restart();
     let mut session = Session::open(original.address());

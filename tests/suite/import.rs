@@ -78,6 +78,32 @@ fn the_log_is_found_in_the_configured_data_log_dir() {
     assert_eq!(names.len(), NODES + 1);
 }
 
+/// Regression: an export was refused because it has no log. That is right only after ZooKeeper has run on it.
+#[test]
+fn an_export_needs_no_log_until_zookeeper_has_used_it() {
+    let mut ours = crate::start(Settings::new());
+    Session::open(ours.address()).create("/exported", b"x", 0).expect("it serves");
+    ours.terminate();
+    let Stopped { mut server, log } = stopped_zookeeper(0, true);
+    let exported = server.data_dir().display().to_string();
+    ringkeeper(&["export", &ours.config_path().display().to_string(), &exported], None).expect_success("export");
+    let import = |options: &[&str]| {
+        let dir = TempDir::new().expect("a temporary directory can be made");
+        let zoo_cfg = dir.path().join("zoo.cfg");
+        fs::write(&zoo_cfg, format!("dataDir={}/new\nclientPort=1\n", dir.path().display())).expect("it is ours");
+        ringkeeper(&[&["import", &exported], options].concat(), Some(&zoo_cfg))
+    };
+    let done = import(&[]).expect_success("a new export");
+    assert!(done.stdout.contains("nodes      5\n") && !done.stderr.contains("no transaction log"), "{done:?}");
+
+    server.restart();
+    Session::open(server.address()).create("/later", b"x", 0).expect("it serves");
+    server.kill();
+    refused(&import(&[]), "there is no transaction log");
+    let done = import(&["--log", &log.path().display().to_string()]).expect_success("with the log");
+    assert!(done.stdout.contains("nodes      6\n"), "{done:?}");
+}
+
 /// Its snapshot is the same as that of a ZooKeeper whose log volume is not mounted.
 #[test]
 fn a_zookeeper_that_was_never_written_to_needs_no_log() {

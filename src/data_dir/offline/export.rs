@@ -2,18 +2,26 @@
 //!
 //! The tree is recovered as at startup, then written as a ZooKeeper snapshot together with the epoch files.
 //!
-//! Invariant: the snapshot gets its final name last, after it is durable.
+//! An export has no log, and so looks like a ZooKeeper directory whose log is missing. A marker lists its files with their
+//! modification times, which lets `import` distinguish the two. ZooKeeper writes a snapshot or an epoch file before it
+//! logs a transaction, and the marker then no longer matches.
+//!
+//! Invariant: the snapshot gets its final name after it and the epoch files are durable.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
-use codec::java_dir::{ACCEPTED_EPOCH, CURRENT_EPOCH, SNAPSHOT, VERSION_DIR, has_files};
+use codec::java_dir::{
+    self, ACCEPTED_EPOCH, CURRENT_EPOCH, ImportedState, LOG, SNAPSHOT, VERSION_DIR, files, has_files, version_dir,
+};
 use codec::java_file::{RecordedDigest, SnapshotFile};
 use config::Config;
 use ids::{Sid, Zxid};
 use process::error::RunError;
-use tree::tree::Tree;
+use tree::tree::{Tree, TreeOptions};
 use zab::outbox::Epochs;
 
 use super::owner::as_caller;
@@ -23,6 +31,8 @@ use crate::snapshot::SnapshotBody;
 
 /// The znode that holds a quota on the whole tree.
 const ROOT_LIMITS: &str = "/zookeeper/quota/zookeeper_limits";
+/// The name of the marker, which ZooKeeper ignores.
+const MARKER: &str = "ringkeeper-export";
 
 /// The result of an export.
 pub struct Exported {
@@ -65,6 +75,42 @@ pub async fn export(config: &Config, dir: &Path) -> Result<Exported, RunError> {
     Ok(Exported { snapshot, last: tree.last_zxid(), nodes: tree.node_count() })
 }
 
+/// Reads an export, which is complete without a log. Returns `None` if `dir` is not an export, is damaged, or has been
+/// used by ZooKeeper.
+pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<ImportedState> {
+    let dir = version_dir(dir);
+    let (marker, expected) = (dir.join(MARKER), marker_text(&dir).ok()?);
+    let has_len = marker.metadata().is_ok_and(|file| file.is_file() && file.len() == expected.len() as u64);
+    if !has_len || fs::read(&marker).ok()? != expected.as_bytes() {
+        return None;
+    }
+    java_dir::read(&dir, &dir, options, Zxid::MAX).ok().filter(|found| found.is_digest_right != Some(false))
+}
+
+fn write_marker(dir: &Path) -> io::Result<()> {
+    for path in zookeeper_files(dir)? {
+        let file = File::open(path)?;
+        // tar preserves only whole seconds. Where the time cannot be set, the marker records the exact one.
+        let _ = file.set_modified(UNIX_EPOCH + Duration::from_secs(file.metadata()?.mtime().unsigned_abs()));
+        file.sync_all()?;
+    }
+    save(&dir.join(MARKER), &marker_text(dir)?)
+}
+
+fn marker_text(dir: &Path) -> io::Result<String> {
+    let line = |path: PathBuf| {
+        let (name, file) = (path.file_name().unwrap_or_default().display(), path.metadata()?);
+        Ok(format!("{name} {} {}.{:09}\n", file.len(), file.mtime(), file.mtime_nsec()))
+    };
+    zookeeper_files(dir)?.into_iter().map(line).collect()
+}
+
+fn zookeeper_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let data = files(dir, SNAPSHOT)?.into_iter().chain(files(dir, LOG)?).map(|(_, path)| path);
+    let epochs = [ACCEPTED_EPOCH, CURRENT_EPOCH].map(|name| dir.join(name));
+    Ok(data.chain(epochs.into_iter().filter(|path| path.exists())).collect())
+}
+
 /// Writes a member's `myid` and epoch files. Without them, ZooKeeper would derive epochs from the snapshot that may be
 /// lower than the promised ones.
 fn write_member_files(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<()> {
@@ -91,6 +137,7 @@ fn write(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     let file = file.finish(RecordedDigest::of(head.zxid, head.digest))?;
     file.into_inner()?.sync_all()?;
     fs::rename(&unfinished, &path)?;
+    write_marker(dir)?;
     File::open(dir)?.sync_all()?;
     Ok(path)
 }
