@@ -119,7 +119,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             input.send(&arguments.client, 1, open, publish)
         }
         Action::Subscribe(wish) => {
-            Job::execute(&arguments.client, wish.timeout, async |job| subscribe(job, wish).await)
+            Job::execute(&arguments.client, wish.timeout, async |job| Box::pin(subscribe(job, wish)).await)
         }
     }
 }
