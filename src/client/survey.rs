@@ -118,7 +118,10 @@ impl ServerStats {
         let latency = line("Latency min/avg/max").unwrap_or_default();
         let mut latency = latency.split('/').skip(1);
         let zxid = line("Zxid").and_then(|zxid| u64::from_str_radix(zxid.trim_start_matches("0x"), 16).ok());
-        let sizes: Vec<u64> = sizes.lines().filter_map(|line| line.split_once(": ")?.1.trim().parse().ok()).collect();
+        let mut sizes: Vec<u64> =
+            sizes.lines().filter_map(|line| line.split_once(": ")?.1.trim().parse().ok()).collect();
+        // Without a dataLogDir, both sizes are those of the same directory.
+        sizes.dedup();
         ServerStats {
             mode: line("Mode").unwrap_or_default().to_owned(),
             version: line("Zookeeper version").unwrap_or_default().split(',').next().unwrap_or_default().to_owned(),
@@ -199,6 +202,7 @@ mod tests {
     fn statistics_are_parsed_from_server_output() {
         let summary = "Zookeeper version: 3.9.5-abc, built on 2024\nLatency min/avg/max: 0/0.7143/18\nReceived: 372\n\
                        Sent: 397\nConnections: 1\nOutstanding: 0\nZxid: 0x2000000ca\nMode: leader\nNode count: 31\n";
+        assert_eq!(ServerStats::read(summary, "", "datadir_size: 10\nlogdir_size: 10\n").disk_bytes, Some(10));
         let attributes = ServerStats::read(summary, "zk_global_sessions\t4\n", "datadir_size: 10\nlogdir_size: 32\n");
         assert_eq!(
             (attributes.mode.as_str(), attributes.version.as_str(), attributes.zxid),
