@@ -8,8 +8,8 @@ An item keeps the name under which it was recorded, so it may be moved or rename
 
 from dataclasses import replace
 
+from probe import AUTO_TRAITS, Claim, confirmed
 from rustdoc import Item, Json, Workspace
-from send import returning_send
 from syntax import Syntax
 
 # Implemented by the compiler, and not observable on stable Rust.
@@ -38,9 +38,10 @@ class Description:
         self.facts: set[str] = set()
         self.names: dict[Item, str] = {}
         self.queue: list[Item] = []
-        # The number of arguments of each function whose result has no named type.
-        self.opaque: dict[str, int] = {}
+        # Facts that hold if the compiler confirms their claim.
+        self.claims: dict[Claim, str] = {}
         split = [fact.split(": ", 1) for fact in recorded]
+        workspace.preload({path.split("::")[0] for path, _ in split})
         resolved = {path: workspace.resolve(path) for path in {path for path, _ in split}}
         described = sorted({path for path, text in split if not text.startswith(ALIAS)})
         self.recorded_names = {item: path for path in described for item in resolved[path]}
@@ -58,8 +59,7 @@ class Description:
         while self.queue:
             item = self.queue.pop()
             self.add_item(self.names[item], item, Syntax(lambda id, crate=item.crate: self.name(crate.item(id))))
-        for path in returning_send(workspace, self.opaque):
-            self.add(path, "returns a Send value")
+        self.facts.update(self.claims[claim] for claim in confirmed(workspace, list(self.claims)))
 
     def add(self, path: str, *texts: str) -> None:
         self.facts.update(f"{path}: {text}" for text in texts)
@@ -93,7 +93,8 @@ class Description:
             case "function":
                 self.add(path, syntax.function(inner) + context, *["is const"] * inner["header"]["is_const"])
                 if inner["header"]["is_async"] or "impl_trait" in (inner["sig"]["output"] or {}):
-                    self.opaque[path] = len(inner["sig"]["inputs"])
+                    arguments = "any(), " * len(inner["sig"]["inputs"])
+                    self.claims[f"{path}({arguments})", "Send"] = f"{path}: returns a Send value"
             case "constant" | "assoc_const" | "static":
                 self.add(path, f"{item.kind.removeprefix('assoc_')} {syntax.type(inner['type'])}{context}")
             case "type_alias":
@@ -115,6 +116,13 @@ class Description:
                 self.add_trait(path, item, syntax, generics)
             case kind:
                 raise ValueError(f"{path} has an unknown kind: {kind}")
+        if "impls" in inner and not any(
+            block.json["inner"]["impl"]["is_synthetic"] for block in item.crate.items(inner["impls"])
+        ):
+            for trait in AUTO_TRAITS:
+                self.claims[f"any::<{path}>()", trait] = (
+                    f"{path}: implements {trait}{generics and ' for Self'}{generics}"
+                )
         for block in item.crate.items(inner.get("impls", []) + inner.get("implementations", [])):
             # An implementation for another of our types is described with that type, if a signature leads to it.
             owners = [named for named in named_in(block, [block.json["inner"]["impl"]["for"]]) if named.is_ours]

@@ -9,8 +9,9 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -56,10 +57,7 @@ class Item:
         if not self.is_ours or self.kind not in ("module", "enum") or self in globbing:
             return {}
         named, globbed = {}, {}
-        for item in self.crate.items(self.inner["items" if self.kind == "module" else "variants"]):
-            if not item.is_public or item.kind in ("impl", "extern_crate"):
-                continue
-            use = item.inner if item.kind == "use" else {"name": item.json["name"], "id": item.id, "is_glob": False}
+        for use in exports(self):
             if use["is_glob"]:
                 globbed |= self.crate.item(use["id"]).children(only, (*globbing, self))
             elif only in (None, use["name"]) and (target := self.crate.item(use["id"])).is_public:
@@ -72,6 +70,16 @@ class Item:
         if self.kind == "module" and self not in parents and not (parents and len(self.definition) == 1):
             for (name, _), child in self.children().items():
                 yield from child.walk(f"{path}::{name}", (*parents, self))
+
+
+@cache
+def exports(parent: Item) -> list[Json]:
+    """Returns the public items of a module or an enum, each in the form of a `use`."""
+    return [
+        item.inner if item.kind == "use" else {"name": item.json["name"], "id": item.id, "is_glob": False}
+        for item in parent.crate.items(parent.inner["items" if parent.kind == "module" else "variants"])
+        if item.is_public and item.kind not in ("impl", "extern_crate")
+    ]
 
 
 class Crate:
@@ -131,6 +139,11 @@ class Workspace:
         for segment in rest:
             items = [child for item in items for child in item.children(segment).values()]
         return items
+
+    def preload(self, names: set[str]) -> None:
+        """Documents these crates in parallel."""
+        with ThreadPoolExecutor(os.cpu_count()) as pool:
+            list(pool.map(self.crate, sorted(names & self.members.keys())))
 
     def crate(self, name: str) -> Crate:
         if name not in self.crates:

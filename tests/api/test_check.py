@@ -15,6 +15,8 @@ FILES = {
         pub fn load(path: &str) -> Option<Vec<deep::Config>> { None }
         pub async fn connect(timeout: u32) {}
         pub async fn wait(path: &str) { let held = 0; connect(0).await; drop(held) }
+        pub struct Old<'a>(&'a i8);
+        #[doc(hidden)] pub struct Hidden(i16);
         pub fn spawn<T: Clone>(task: T) {}
         #[doc(hidden)] pub use load as old_load;
         pub trait Policy { fn pick(&self); }
@@ -51,10 +53,12 @@ BREAKS = [
     ("#[derive(Clone)]", "", "deep::Handle: implements Clone"),
     ("state: u8", "state: std::rc::Rc<u8>", "deep::Handle: implements Send"),
     ("held = 0", "held = std::rc::Rc::new(0)", "front::wait: returns a Send value"),
+    ("i16", "std::cell::Cell<i16>", "front::Hidden: implements Sync"),
     ("pub use load", "use load", "front::old_load: same as front::load"),
     ("fn pick(&self);", "fn pick(&self); fn reset(&self);", "front::Policy: requires exactly {pick}"),
 ]
 COMPATIBLE = [
+    ("pub struct Old", "#[doc(hidden)] pub struct Old"),
     ("First", "First, Second"),
     ("pub ttl: u8", "pub ttl: u8, pub acl: u8"),
     ("state: u8", "state: u16, more: u8"),
@@ -67,34 +71,38 @@ COMPATIBLE = [
 
 
 class CheckTest(unittest.TestCase):
-    def setUp(self) -> None:
-        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        (self.directory / "deep").mkdir()
-        self.assertEqual(self.problems([], write=True), "")
+    def directory(self) -> Path:
+        return Path(self.enterContext(tempfile.TemporaryDirectory()))
 
-    def problems(self, edits: list[tuple[str, str]], write: bool = False) -> str:
+    def workspace(self, edits: list[tuple[str, str]]) -> Workspace:
+        directory = self.directory()
+        (directory / "deep").mkdir()
         for old, _ in edits:
             self.assertEqual("".join(FILES.values()).count(old), 1, old)
         for name, text in FILES.items():
             for old, new in edits:
                 text = text.replace(old, new)
-            (self.directory / name).write_text("#![allow(warnings)]" * name.endswith(".rs") + text)
-        return check(Workspace(self.directory), ["front"], self.directory, write) or ""
+            (directory / name).write_text("#![allow(warnings)]" * name.endswith(".rs") + text)
+        return Workspace(directory)
 
-    def test_each_break_is_reported_and_cannot_be_recorded(self) -> None:
-        for write in (True, False):
-            problems = self.problems([(old, new) for old, new, _ in BREAKS], write)
-            for _, _, lost in BREAKS:
-                self.assertIn(f"- {lost}", problems)
-        self.assertEqual(self.problems([]), "")
+    def test_breaks_are_reported_and_additions_are_allowed_and_then_protected(self) -> None:
+        records, original, extended = self.directory(), self.workspace([]), self.workspace(COMPATIBLE)
+        broken = self.workspace([(old, new) for old, new, _ in BREAKS])
 
-    def test_additions_are_allowed_and_then_protected(self) -> None:
-        self.assertIn("compatible, but not yet protected", self.problems(COMPATIBLE))
-        self.assertEqual(self.problems(COMPATIBLE, write=True), "")
-        self.assertEqual(self.problems(COMPATIBLE), "")
-        problems = self.problems([])
+        def problems(workspace: Workspace, write: bool = False) -> str:
+            return check(workspace, ["front"], records, write) or ""
+
+        self.assertEqual(problems(original, write=True), "")
+        report = problems(broken, write=True)
+        for _, _, lost in BREAKS:
+            self.assertIn(f"- {lost}", report)
+
+        self.assertIn("compatible, but not yet protected", problems(extended))
+        self.assertEqual(problems(extended, write=True), "")
+        self.assertEqual(problems(extended), "")
+        report = problems(original)
         for lost in ("front::added: fn", "deep::Open::Second: variant", "deep::Handle: implements Debug"):
-            self.assertIn(f"- {lost}", problems)
+            self.assertIn(f"- {lost}", report)
 
 
 if __name__ == "__main__":
