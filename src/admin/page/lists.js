@@ -16,8 +16,10 @@ class Refusal extends Error {}
 async function ask(name, request) {
   if (rejection) throw new Error(rejection);
   const post = { method: 'POST', headers: { 'content-type': 'application/json', 'ringkeeper-page': '1' }, body: JSON.stringify(request) };
+  // Only polls time out here. The server limits a user's request itself, and an aborted change could still take effect.
+  const options = request ? post : { signal: AbortSignal.timeout(PATIENCE_MS) };
   // fetch refuses a relative URL if the page's own URL contains a password.
-  const answer = await fetch(`${location.origin}/page/${name}`, { signal: AbortSignal.timeout(PATIENCE_MS), ...(request ? post : {}) });
+  const answer = await fetch(`${location.origin}/page/${name}`, options);
   if (answer.status === 401) rejection = 'The server no longer accepts your credentials. Reload the page to log in again.';
   if (!answer.ok) throw new Refusal(await answer.text());
   return answer.json();

@@ -4,7 +4,7 @@
 const PAUSE_MS = 1000;
 /** Refresh interval of the top clients and paths, which cover a whole minute, and of the settings, in ms. */
 const SLOW_PAUSE_MS = 5000;
-/** Request timeout, in ms. */
+/** Timeout of a poll, in ms. */
 const PATIENCE_MS = 3000;
 
 const recording = new Recording();

@@ -26,6 +26,18 @@ fn contend(session: &mut Session, prefix: &str, endings: &[&str], owner: &str) {
     session.call(opcode::MULTI, &body.int(-1).byte(1).int(-1).done()).expect("the lock exists");
 }
 
+/// Regression: the page gave up on a user's request after the 3 s of a poll, before the server's own limit.
+#[test]
+fn a_znode_is_displayed_after_a_pause_of_the_server() {
+    let (server, page) = start_one(Settings::new());
+    let mut browser = open(&server, page, "");
+    server.send_signal("STOP");
+    browser.value("location.hash = '#tree=/zookeeper'");
+    std::thread::sleep(std::time::Duration::from_secs(4));
+    server.send_signal("CONT");
+    wait_for_text(&mut browser, "#above", " zookeeper$");
+}
+
 #[test]
 fn json_is_indented_without_changing_its_values() {
     let (server, page) = start_one(Settings::new());
