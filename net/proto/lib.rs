@@ -7,6 +7,7 @@ pub mod election;
 pub mod error;
 pub mod frame;
 pub mod jute;
+pub mod keeper;
 pub mod opcode;
 pub mod proxy_protocol;
 pub mod quorum;

@@ -262,7 +262,13 @@ fn multis() -> Vec<Vec<u8>> {
         MultiResult::Check,
         MultiResult::Error(-101),
     ];
-    vec![encode(&writes()), encode(&reads()), encode(&MultiResponse { results })]
+    // A recursive delete of "/a", and in the second half the results of its transaction.
+    let mut keeper =
+        [&b"\0\0\x01\xf7\0\0\0\0\0\0\0\0\x02/a\0\0\0\x09"[..], &encode(&MultiRequest { ops: vec![] })].concat();
+    let len = 2 * keeper.len();
+    keeper.extend(encode(&MultiResponse { results: vec![MultiResult::Delete, MultiResult::Check] }));
+    keeper.resize(len, 0);
+    vec![encode(&writes()), encode(&reads()), encode(&MultiResponse { results }), keeper]
 }
 
 /// Reads a test's capture file, which is one line of hex.

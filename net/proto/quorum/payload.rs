@@ -61,6 +61,8 @@ impl Capabilities {
     pub const COMPARES_DIGESTS: u32 = 16;
     /// The member understands PRIORITY.
     pub const KNOWS_PRIORITY: u32 = 32;
+    /// The leader accepts ClickHouse Keeper's writes in a REQUEST.
+    pub const PREPARES_KEEPER_WRITES: u32 = 64;
 
     /// Whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {

@@ -36,6 +36,7 @@ pub use node::{
     ExistsRequest, ExistsResponse, GetDataRequest, GetDataResponse, SetDataRequest, SetDataResponse,
 };
 pub use request::{Request, fuzz_request};
+pub(crate) use resume::after_marker;
 pub use resume::{
     ProxyEnsemble, ProxyHello, ProxyLimit, ProxyMove, ProxyWelcome, RESUME_OP, ResumeRequest, fuzz_resume,
 };

@@ -38,7 +38,7 @@ macro_rules! operations {
 
             /// Decodes the operation that follows a header. Returns `None` and consumes nothing if `op` is not in this
             /// list.
-            fn decode(op: i32, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
+            pub(crate) fn decode(op: i32, reader: &mut Reader<'a>) -> Result<Option<Self>, DecodeError> {
                 match OpCode::from_wire(op) {
                     $(Some(OpCode::$variant) => Record::decode(reader).map($ops::$variant).map(Some),)*
                     _ => Ok(None),

@@ -159,7 +159,7 @@ fn extended<'a>(handshake: &impl Record<'a>, extension: &impl Record<'a>) -> Vec
     frame
 }
 
-fn after_marker<'a, Handshake: Record<'a>>(frame: &'a [u8]) -> Option<Reader<'a>> {
+pub(crate) fn after_marker<'a, Handshake: Record<'a>>(frame: &'a [u8]) -> Option<Reader<'a>> {
     let mut reader = Reader::new(frame);
     Handshake::decode(&mut reader).ok()?;
     (reader.i32() == Ok(MAGIC)).then_some(reader)

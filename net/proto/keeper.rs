@@ -1,0 +1,153 @@
+//! ClickHouse Keeper's extensions of the client protocol, with the feature flags 0 to 4.
+//!
+//! Keeper's multiRead has the same request as ZooKeeper's, but another reply. The extensions therefore belong to a
+//! connection, which has them only if its first request reads the flags.
+
+mod handshake;
+mod reads;
+mod writes;
+
+pub use handshake::ProxyExtensions;
+pub use reads::{ListFilter, ReadKind, ReadOp};
+pub use writes::{WriteOp, translate_reply};
+
+use crate::frame::HEADER_LEN;
+use crate::jute::{Reader, decode};
+use crate::opcode::OpCode;
+use crate::record::{GetDataRequest, GetDataResponse, RequestHeader};
+
+/// The znode from which a client reads the flags. It is not in the tree.
+pub const FLAGS_PATH: &str = "/keeper/feature_flags";
+/// The znode that clients from before the flags read instead.
+const VERSION_PATH: &str = "/keeper/api_version";
+
+/// The data of those znodes, by the extensions that it announces. Flag 0 is the highest bit.
+const ANNOUNCEMENTS: [(&str, Extensions, &[u8]); 3] = [
+    (FLAGS_PATH, Extensions::All, &[0b1111_1000, 0]),
+    (FLAGS_PATH, Extensions::Reads, &[0b1100_0000, 0]),
+    (VERSION_PATH, Extensions::Reads, b"2"),
+];
+
+/// The longest multiRead request. ClickHouse sends one for each block of 65,409 rows, whose paths may then have 1,000 bytes.
+const MULTI_READ_LEN_MAX: usize = 64 << 20;
+
+/// A set of extensions. Each includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Extensions {
+    /// ZooKeeper's protocol.
+    #[default]
+    Off,
+    /// Filtered lists and Keeper's multiRead.
+    Reads,
+    /// Also the writes, which the leader must support.
+    All,
+}
+
+/// A request that ZooKeeper does not have, or has in another form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i32)]
+pub enum KeeperOp {
+    /// A multiRead that may also contain exists, getChildren2 and filtered lists.
+    MultiRead = 22,
+    /// A getChildren2 that can leave out the ephemeral or the persistent children.
+    FilteredList = 500,
+    /// Fails if a node exists with a certain version.
+    CheckNotExists = 501,
+    /// A create that succeeds if the node exists.
+    CreateIfNotExists = 502,
+    /// Deletes a subtree.
+    RemoveRecursive = 503,
+    /// A multi that may contain the last three. Clients send ZooKeeper's code, and a learner forwards it with this one.
+    Multi = 0x524b_0003,
+}
+
+/// What a request means on a connection whose extensions are not decided yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstRequest {
+    /// It only sets up the connection or keeps it alive, so the next request decides.
+    Preliminary,
+    /// It asks for the extensions by reading this path.
+    Discovery(&'static str),
+    /// The connection has no extensions.
+    Other,
+}
+
+impl Extensions {
+    /// Interprets a client's opcode. An extension comes with the closest of ZooKeeper's operations.
+    #[inline]
+    pub fn interpret(self, raw: i32) -> (Option<OpCode>, Option<KeeperOp>) {
+        let (op, extension) = match (self, OpCode::from_wire(raw)) {
+            (Extensions::Off, op) => return (op, None),
+            (_, Some(OpCode::MultiRead)) => (OpCode::MultiRead, KeeperOp::MultiRead),
+            _ if raw == KeeperOp::FilteredList.to_wire() => (OpCode::GetChildren2, KeeperOp::FilteredList),
+            (Extensions::All, Some(OpCode::Multi)) => (OpCode::Multi, KeeperOp::Multi),
+            (Extensions::All, None) if let Some(write) = KeeperOp::single_write(raw) => (OpCode::Multi, write),
+            (_, op) => return (op, None),
+        };
+        (Some(op), Some(extension))
+    }
+
+    /// Returns the part of these extensions that the znode at `path` announces, and its data.
+    pub fn announcement(self, path: &str) -> Option<(Extensions, &'static [u8])> {
+        let found = ANNOUNCEMENTS.into_iter().find(|(at, announced, _)| *announced <= self && *at == path);
+        found.map(|(_, announced, data)| (announced, data))
+    }
+
+    /// Returns what the reply to a discovery announces. An ordinary znode, which has a czxid, announces nothing.
+    pub fn announced_by(record: &[u8]) -> Extensions {
+        let data = decode::<GetDataResponse<'_>>(record).ok().filter(|it| it.stat.czxid == 0).and_then(|it| it.data);
+        let found = ANNOUNCEMENTS.into_iter().find(|(_, _, announcement)| Some(*announcement) == data);
+        found.map_or(Extensions::Off, |(_, announced, _)| announced)
+    }
+
+    /// Returns the length limit for the frame that `received` starts with. It is `usual`, unless that may be a multiRead.
+    #[inline]
+    pub fn frame_len_max(self, received: &[u8], usual: usize) -> usize {
+        let header = || decode::<RequestHeader>(received.get(HEADER_LEN..)?).ok();
+        let may_be_long = self != Extensions::Off && header().is_none_or(|it| it.op == OpCode::MultiRead.to_wire());
+        if may_be_long { usual.max(MULTI_READ_LEN_MAX) } else { usual }
+    }
+}
+
+impl KeeperOp {
+    /// Returns the opcode.
+    pub const fn to_wire(self) -> i32 {
+        self as i32
+    }
+
+    /// Returns the write that a learner forwards with this opcode.
+    pub fn forwarded(raw: i32) -> Option<KeeperOp> {
+        if raw == KeeperOp::Multi.to_wire() { Some(KeeperOp::Multi) } else { KeeperOp::single_write(raw) }
+    }
+
+    fn single_write(raw: i32) -> Option<KeeperOp> {
+        let writes = [KeeperOp::CheckNotExists, KeeperOp::CreateIfNotExists, KeeperOp::RemoveRecursive];
+        writes.into_iter().find(|op| op.to_wire() == raw)
+    }
+}
+
+impl FirstRequest {
+    /// Classifies a request. Negative xids are reserved for setWatches, a proxy's own requests and the like.
+    pub fn new(xid: i32, op: Option<OpCode>, body: &[u8]) -> FirstRequest {
+        match op {
+            _ if xid < 0 => FirstRequest::Preliminary,
+            Some(OpCode::Ping | OpCode::Auth | OpCode::Sasl) => FirstRequest::Preliminary,
+            Some(OpCode::GetData) if let Ok(GetDataRequest { path, watch: false }) = decode(body) => {
+                let known = [FLAGS_PATH, VERSION_PATH].into_iter().find(|known| *known == path);
+                known.map_or(FirstRequest::Other, FirstRequest::Discovery)
+            }
+            _ => FirstRequest::Other,
+        }
+    }
+}
+
+/// Fuzz target: decodes `bytes` as each request, and translates their second half as its reply.
+pub fn fuzz_keeper(bytes: &[u8]) {
+    _ = (ProxyExtensions::of_client(bytes), ProxyExtensions::of_member(bytes));
+    let mut reader = Reader::new(bytes);
+    while let Ok(Some(_)) = ReadOp::next(&mut reader, Extensions::All) {}
+    _ = (Extensions::announced_by(bytes), FirstRequest::new(1, Some(OpCode::GetData), bytes));
+    for op in [KeeperOp::CheckNotExists, KeeperOp::CreateIfNotExists, KeeperOp::RemoveRecursive, KeeperOp::Multi] {
+        _ = translate_reply(op, bytes, &bytes[bytes.len() / 2..]);
+    }
+}
