@@ -70,6 +70,11 @@ impl Server {
     pub(crate) fn prepare(&mut self, request: &Request<'_>) -> Txn {
         self.zxid = self.zxid.next().unwrap();
         self.time += 1;
+        self.prepare_slice(request, usize::MAX).unwrap()
+    }
+
+    /// Prepares a slice of a request that has the current zxid.
+    pub(crate) fn prepare_slice(&mut self, request: &Request<'_>, mut steps: usize) -> Option<Txn> {
         let cx = PrepContext {
             session: self.session,
             standing: self.session_state,
@@ -80,9 +85,9 @@ impl Server {
             frame: None,
             settings: &self.settings,
         };
-        let txn = self.prep.prepare(&self.tree, &cx, request);
+        let txn = self.prep.prepare_slice(&self.tree, &cx, request, &mut steps)?;
         self.hashes.insert(txn.zxid, self.prep.hashes());
-        txn
+        Some(txn)
     }
 
     /// Applies a prepared transaction and fires watches.

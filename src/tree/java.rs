@@ -17,8 +17,10 @@ pub fn crashes_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
     let (path, is_fatal) = match *request {
         Request::Multi(ref ops) => return ops.iter().find_map(|op| crashes_java(tree, op)),
         // The sequential suffix makes the name harmless.
-        Request::Create(ref create) if matches!(create.flags, 2 | 3 | 6) => return None,
-        Request::Create(ref create) => (create.path?, is_fatal_to_create(tree, create.path?)),
+        Request::Create(ref create) if create.is_sequential() => return None,
+        Request::Create(ref create) | Request::CreateIfNotExists(ref create) => {
+            (create.path?, is_fatal_to_create(tree, create.path?))
+        }
         Request::Delete { path, .. } => (path?, is_fatal_to_delete(path?)),
         Request::DeleteContainer { path } => (path, is_fatal_to_delete(path)),
         Request::SetData { path, data, .. } => (path?, is_statistics(path?) && !is_usage(data)),

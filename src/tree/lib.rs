@@ -30,7 +30,7 @@
 //!
 //! [`tree::Tree::readable`], `exists` and `read_acl` find a node and check READ. A [`node_ref::NodeRef`] is a
 //! consistent view of one node. A watch is registered in the same turn as its read, so no change can happen in between.
-//! Very long child lists are read in steps ([`listing`]).
+//! Very long child lists are read in steps ([`listing`]). A [`read_view`] keeps one state readable while the tree changes.
 //!
 //! # Snapshots and housekeeping
 //!
@@ -92,6 +92,7 @@ pub mod tree;
 // Reading and loading the tree incrementally.
 pub mod listing;
 pub mod loader;
+pub mod read_view;
 pub mod snapshot;
 
 // Watches.

@@ -188,7 +188,8 @@ impl Overlay {
         for (number, change) in self.queue.iter().rev().take_while(|(_, change)| change.zxid == zxid) {
             let latest = self.latest.find_entry(change.hash, |&latest| latest == number);
             let latest = latest.expect("the last transaction's changes are the latest of their nodes");
-            match change.replaces {
+            // The previous change may have expired between two slices of the multi.
+            match change.replaces.filter(|previous| *previous >= self.queue.first) {
                 Some(previous) => *latest.into_mut() = previous,
                 None => _ = latest.remove(),
             }
@@ -197,11 +198,26 @@ impl Overlay {
 
     /// Returns the paths in the overlay that `session` will own. A path may be repeated.
     pub(crate) fn owned_by(&self, session: i64) -> impl Iterator<Item = &str> {
-        let is_latest = |number| self.latest.find(self.queue.get(number).hash, |&latest| latest == number).is_some();
         let is_own =
             move |change: &&Change| change.state.as_ref().is_some_and(|state| state.stat.ephemeral_owner == session);
-        let own = self.owned.iter().filter(move |&&number| is_own(&self.queue.get(number)) && is_latest(number));
+        let own = self.owned.iter().filter(move |&&number| is_own(&self.queue.get(number)) && self.is_latest(number));
         own.map(|&number| self.queue.paths.get(&self.queue.get(number).path))
+    }
+
+    /// Returns the paths below `root` that are in the overlay and will exist. This scans all [`len`](Overlay::len) changes.
+    pub(crate) fn descendants(&self, root: &str) -> impl Iterator<Item = &str> {
+        self.queue.iter().filter(|(_, change)| change.state.is_some()).filter_map(move |(number, change)| {
+            let path = self.queue.paths.get(&change.path);
+            (path.strip_prefix(root)?.starts_with('/') && self.is_latest(number)).then_some(path)
+        })
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.queue.changes.len()
+    }
+
+    fn is_latest(&self, number: ChangeNumber) -> bool {
+        self.latest.find(self.queue.get(number).hash, |&latest| latest == number).is_some()
     }
 }
 

@@ -11,7 +11,9 @@
 
 pub(crate) mod create;
 mod growth;
+mod multi;
 pub(crate) mod node;
+mod subtree;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -27,10 +29,10 @@ use crate::java::crashes_java;
 use crate::node_hashes::NodeHashes;
 use crate::overlay::{NodeState, Overlay};
 use crate::path;
-use crate::prep::create::effective_kind_in_multi;
 use crate::prep::growth::Growth;
+use crate::prep::multi::PartialMulti;
 use crate::prep::node::PreparedNode;
-use crate::request::{CreateKind, Request};
+use crate::request::Request;
 use crate::scheme::Schemes;
 use crate::session::SessionState;
 use crate::tree::{SPECIAL_PATHS, Tree};
@@ -54,6 +56,9 @@ pub struct PrepSettings {
     pub spares_java: bool,
     /// A write fails with SYSTEMERROR if it would grow [`Tree::memory_bytes`] beyond this.
     pub data_limit_bytes: Option<u64>,
+    /// `jute.maxbuffer`. A recursive delete fails with NOTEMPTY if its request and its deletes together are longer, because
+    /// other members might not accept the transaction.
+    pub request_len_max: usize,
 }
 
 impl Default for PrepSettings {
@@ -66,6 +71,7 @@ impl Default for PrepSettings {
             create2_in_multi_as_create: false,
             spares_java: false,
             data_limit_bytes: None,
+            request_len_max: 0xf_ffff,
         }
     }
 }
@@ -103,6 +109,8 @@ pub struct Prep {
     pub(crate) hashes: Option<NodeHashes>,
     /// The remaining byte budget for expanding `auth` entries in the current request.
     pub(crate) expansion_left: usize,
+    /// The multi that the last slice did not finish.
+    unfinished: Option<Box<PartialMulti>>,
 }
 
 /// The maximum bytes to which one request's `auth` entries may expand; more gives INVALIDACL. This keeps a transaction
@@ -120,24 +128,33 @@ impl Prep {
     /// # Panics
     /// If the context's zxid is not greater than all previous ones.
     pub fn prepare(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Txn {
-        assert!(cx.zxid > self.last_zxid && cx.zxid > tree.last_zxid(), "zxids must increase");
-        self.last_zxid = cx.zxid;
-        self.expansion_left = EXPANSION_MAX_BYTES;
-        self.hashes = None;
-        if self.overlay.is_empty() {
-            self.digest = tree.digest();
+        let mut steps = usize::MAX;
+        self.prepare_slice(tree, cx, request, &mut steps).expect("there is no limit")
+    }
+
+    /// Like [`prepare`](Prep::prepare), but subtracts the work of recursive deletes from `steps`, and returns `None` if none
+    /// are left. The caller must then repeat the call with the same request and context, before it prepares anything else.
+    /// Earlier transactions may be applied meanwhile.
+    ///
+    /// # Panics
+    /// If the zxid of a new request is not greater than all previous ones.
+    pub fn prepare_slice(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        request: &Request<'_>,
+        steps: &mut usize,
+    ) -> Option<Txn> {
+        if self.unfinished.is_none() {
+            self.begin(tree, cx.zxid);
         }
-        let op = self.request(tree, cx, request).unwrap_or_else(|code| TxnOp::Error(code.to_i32()));
+        let op = match request {
+            Request::Multi(requests) => self.multi(tree, cx, requests, steps)?,
+            _ => self.request(tree, cx, request).unwrap_or_else(|code| TxnOp::Error(code.to_i32())),
+        };
         self.growth.commit(cx.zxid);
-        let has_digest = tree.options().digest && !matches!(op, TxnOp::Error(_));
-        Txn {
-            session: cx.session,
-            cxid: cx.cxid,
-            zxid: cx.zxid,
-            time: cx.time,
-            op,
-            digest: has_digest.then_some(self.digest),
-        }
+        let digest = (tree.options().digest && !matches!(op, TxnOp::Error(_))).then_some(self.digest);
+        Some(Txn { session: cx.session, cxid: cx.cxid, zxid: cx.zxid, time: cx.time, op, digest })
     }
 
     /// Returns the node hashes of the last prepared transaction. Applying it to this tree or a clone can reuse them.
@@ -157,9 +174,17 @@ impl Prep {
         self.overlay.expire(zxid)
     }
 
+    fn begin(&mut self, tree: &Tree, zxid: Zxid) {
+        assert!(zxid > self.last_zxid && zxid > tree.last_zxid(), "zxids must increase");
+        (self.last_zxid, self.expansion_left, self.hashes) = (zxid, EXPANSION_MAX_BYTES, None);
+        if self.overlay.is_empty() {
+            self.digest = tree.digest();
+        }
+    }
+
     fn request(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<TxnOp, Code> {
         match request {
-            Request::Multi(ops) => self.multi(tree, cx, ops),
+            Request::Multi(_) => unreachable!("the caller prepares a multi"),
             Request::MultiUndecodable => Err(Code::MarshallingError),
             Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession { timeout_ms: *timeout_ms }),
             Request::CloseSession => Ok(self.close_session(tree, cx)),
@@ -170,8 +195,11 @@ impl Prep {
             Request::Reconfig { text: Some(text) } => self.reconfig(tree, cx, text),
             Request::Reconfig { text: None } => Err(refuse_reconfig(cx)),
             Request::Refused(code) => Err(*code),
-            // Outside a multi, check is an unknown opcode. The server closes the connection before this point.
-            Request::Check { .. } => Err(Code::Unimplemented),
+            // The server passes these only inside a multi.
+            Request::Check { .. }
+            | Request::CheckNotExists { .. }
+            | Request::CreateIfNotExists(_)
+            | Request::RemoveRecursive { .. } => Err(Code::Unimplemented),
             Request::Create(_) | Request::Delete { .. } | Request::SetData { .. } | Request::SetAcl { .. } => {
                 check_safe_for_java(tree, cx, request)?;
                 let digest_before = self.digest;
@@ -193,48 +221,9 @@ impl Prep {
             Request::SetData { path, data, version } => self.set_data(tree, cx, path, data, version),
             Request::SetAcl { path, ref acl, version } => self.set_acl(tree, cx, path, acl.as_deref(), version),
             Request::Check { path, version } => self.check_version(tree, cx, path, version),
+            Request::CheckNotExists { path, version } => self.check_not_exists(tree, cx, path, version),
             _ => Err(Code::MarshallingError),
         }
-    }
-
-    /// Prepares a multi atomically. A failed multi is also a multi transaction. Returns `Err` only where ZooKeeper
-    /// gives no per-operation results.
-    fn multi(&mut self, tree: &Tree, cx: &PrepContext<'_>, requests: &[Request<'_>]) -> Result<TxnOp, Code> {
-        let digest_before = self.digest;
-        let mut ops = Vec::with_capacity(requests.len());
-        if let Err(code) = self.multi_ops(tree, cx, requests, &mut ops) {
-            self.roll_back(cx.zxid, digest_before);
-            if code == Code::MarshallingError || !requests.iter().all(is_multi_op) {
-                return Err(Code::MarshallingError);
-            }
-            ops.push(TxnOp::Error(code.to_i32()));
-            ops.resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
-        }
-        Ok(TxnOp::Multi(ops))
-    }
-
-    /// Adds the operations before the first one that fails to `ops`. If they do not fit in memory together, the last one that
-    /// grows the tree fails.
-    fn multi_ops(
-        &mut self,
-        tree: &Tree,
-        cx: &PrepContext<'_>,
-        requests: &[Request<'_>],
-        ops: &mut Vec<TxnOp>,
-    ) -> Result<(), Code> {
-        let mut last_growing = 0;
-        for (at, request) in requests.iter().enumerate() {
-            let before = self.growth.of_request();
-            ops.push(self.multi_op(tree, cx, request)?);
-            if self.growth.of_request() > before {
-                last_growing = at;
-            }
-        }
-        if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
-            ops.truncate(last_growing);
-            return Err(Code::SystemError);
-        }
-        Ok(())
     }
 
     /// Cancels the changes of the request that is being prepared.
@@ -242,24 +231,6 @@ impl Prep {
         self.overlay.roll_back(zxid);
         self.growth.forget_request();
         (self.digest, self.hashes) = (digest_before, None);
-    }
-
-    fn multi_op(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<TxnOp, Code> {
-        if !is_multi_op(request) {
-            return Err(Code::MarshallingError);
-        }
-        check_safe_for_java(tree, cx, request)?;
-        match request {
-            Request::Create(create) => {
-                let mut effective = create.clone();
-                (effective.kind, effective.ttl) = effective_kind_in_multi(create).ok_or(Code::MarshallingError)?;
-                if effective.kind == CreateKind::Create2 && cx.settings.create2_in_multi_as_create {
-                    effective.kind = CreateKind::Create;
-                }
-                self.create(tree, cx, &effective)
-            }
-            request => self.simple(tree, cx, request),
-        }
     }
 
     /// Closes a session and deletes its ephemerals, including those not yet applied.
@@ -320,15 +291,6 @@ impl Prep {
 fn digest_of(tree: &Tree, path: &str, state: &NodeState) -> u64 {
     let has_digest = tree.options().digest && !digest::is_excluded(path);
     if has_digest { digest::node(state.content_crc, &state.stat) } else { 0 }
-}
-
-/// Returns whether `request` is allowed in a multi. A create must also have valid flags.
-fn is_multi_op(request: &Request<'_>) -> bool {
-    match request {
-        Request::Create(create) => create.path.is_some() && effective_kind_in_multi(create).is_some(),
-        Request::Delete { path, .. } | Request::SetData { path, .. } | Request::Check { path, .. } => path.is_some(),
-        _ => false,
-    }
 }
 
 fn check_safe_for_java(tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<(), Code> {

@@ -48,6 +48,22 @@ pub enum Request<'a> {
         /// The node's version, or -1 for any.
         version: i32,
     },
+    /// Fail if a node exists with a version; only inside a multi.
+    CheckNotExists {
+        /// The node's path.
+        path: Option<&'a str>,
+        /// The version that the node must not have, or -1 for any.
+        version: i32,
+    },
+    /// Create a node unless it exists; only inside a multi.
+    CreateIfNotExists(Create<'a>),
+    /// Delete a subtree if it exists; only inside a multi.
+    RemoveRecursive {
+        /// The path of its root.
+        path: Option<&'a str>,
+        /// The most nodes to delete, including the root.
+        limit: u32,
+    },
     /// An atomic batch of creates, deletes, setData and checks.
     Multi(Vec<Request<'a>>),
     /// A multi whose body cannot be decoded. Unlike other undecodable requests, it consumes a zxid in ZooKeeper.
@@ -78,7 +94,7 @@ impl Request<'_> {
     /// Returns whether the request creates an ephemeral if it succeeds, directly or inside a multi.
     pub fn makes_ephemeral(&self) -> bool {
         match self {
-            Request::Create(create) => create.is_ephemeral(),
+            Request::Create(create) | Request::CreateIfNotExists(create) => create.is_ephemeral(),
             Request::Multi(ops) => ops.iter().any(Request::makes_ephemeral),
             _ => false,
         }
@@ -103,6 +119,10 @@ pub struct Create<'a> {
 }
 
 impl Create<'_> {
+    pub(crate) fn is_sequential(&self) -> bool {
+        matches!(self.flags, 2 | 3 | 6)
+    }
+
     /// Returns whether the opcode and flags request an ephemeral node.
     pub fn is_ephemeral(&self) -> bool {
         matches!(self.flags, 1 | 3) && matches!(self.kind, CreateKind::Create | CreateKind::Create2)

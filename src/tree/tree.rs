@@ -26,6 +26,7 @@ pub use crate::options::TreeOptions;
 use crate::owner::Owner;
 use crate::path_cursor::{DEEP_PATH_LEN, PathCursor};
 use crate::quota::paths::QuotaPaths;
+use crate::read_view::saved::{SavedNode, SavedNodes};
 use crate::snapshot::run::SnapshotRun;
 use crate::stat::StatPersisted;
 use crate::znode::{NONE, Node, NodeId, ROOT, Slab, write_path};
@@ -53,6 +54,7 @@ pub struct Tree {
     pub(crate) gaps: Gaps,
     pub(crate) snapshot: Option<Box<SnapshotRun>>,
     pub(crate) listings: Listings,
+    pub(crate) saved: SavedNodes,
     /// The most recently created node with a long path. The next one is usually its sibling or child.
     deep_cursor: PathCursor,
     pending_counts: PendingCounts,
@@ -104,6 +106,7 @@ impl Tree {
             gaps: Gaps::default(),
             snapshot: None,
             listings: Listings::default(),
+            saved: SavedNodes::default(),
             deep_cursor: PathCursor::default(),
             pending_counts: PendingCounts::default(),
             seed,
@@ -275,6 +278,10 @@ impl Tree {
 
     /// Links a node under its parent, and adds it to the index, the owner sets and all sums.
     pub(crate) fn attach(&mut self, parent: NodeId, new: NewNode<'_>) -> NodeId {
+        self.save_for_views(parent);
+        if self.saved.needs(new.path) {
+            self.saved.save(new.path, None);
+        }
         let (_, name) = path::split(new.path);
         let mut node = Node::new(name, new.data, new.shared, &new.stat);
         node.acl = new.acl;
@@ -316,6 +323,7 @@ impl Tree {
         self.digest_subtract(id);
         self.disown(id);
         let (parent, next, prev) = (self.slab[id].parent, self.slab[id].next, self.slab[id].prev);
+        self.save_for_views(parent);
         self.listings.detaching(&self.slab, id);
         self.deep_cursor.leave(&self.slab, id);
         if next != NONE {
@@ -385,10 +393,21 @@ impl Tree {
         self.digest = self.digest.wrapping_add(digest.unwrap_or_else(|| self.digest_of(id)));
     }
 
-    /// Saves the node's old image if a snapshot needs it. Call this before an operation first changes the node.
+    /// Saves the node's old image if a snapshot or a read view needs it. Call this before an operation first changes the node.
     pub(crate) fn before_change(&mut self, id: NodeId) {
         if let Some(run) = &mut self.snapshot {
             run.preserve(&self.slab, id);
+        }
+        self.save_for_views(id);
+    }
+
+    #[inline]
+    fn save_for_views(&mut self, id: NodeId) {
+        if let Some(node_path) = self.saved.has_views().then(|| self.path_of(id))
+            && self.saved.needs(&node_path)
+        {
+            let node = self.get(&node_path).map(|node| SavedNode::new(node.stat(), node.data(), node.acl()));
+            self.saved.save(&node_path, node);
         }
     }
 

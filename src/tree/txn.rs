@@ -169,6 +169,11 @@ pub struct SetDataTxn {
 }
 
 impl TxnOp {
+    /// Returns an operation of a multi that changes nothing. No member evaluates a check that is in the log.
+    pub(crate) fn no_change(path: &str) -> TxnOp {
+        TxnOp::Check { path: path.into(), version: -1 }
+    }
+
     /// Returns the node's path, if the operation concerns a single node.
     pub fn path(&self) -> Option<&str> {
         match self {

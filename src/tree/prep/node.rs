@@ -168,6 +168,20 @@ impl Prep {
         let version = next_version(node.state.stat.version, version)?;
         Ok(TxnOp::Check { path: path.into(), version })
     }
+
+    pub(crate) fn check_not_exists(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        path: Option<&str>,
+        version: i32,
+    ) -> Result<TxnOp, Code> {
+        match self.check_version(tree, cx, path, version) {
+            Ok(_) => Err(Code::NodeExists),
+            Err(Code::NoNode | Code::BadVersion) => valid(path).map(TxnOp::no_change),
+            Err(code) => Err(code),
+        }
+    }
 }
 
 impl PrepContext<'_> {
@@ -179,7 +193,7 @@ impl PrepContext<'_> {
 }
 
 /// Validates a path. A null path is invalid too.
-fn valid(path: Option<&str>) -> Result<&str, Code> {
+pub(super) fn valid(path: Option<&str>) -> Result<&str, Code> {
     path.filter(|path| path::validate(path).is_ok()).ok_or(Code::BadArguments)
 }
 

@@ -1,0 +1,181 @@
+//! Prepares a multi atomically. It can be interrupted only within a recursive delete.
+//!
+//! Invariant: a failed multi has one operation for each requested one. A successful one also has the deletes of each subtree,
+//! followed by the check that stands for its recursive delete.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::create::effective_kind_in_multi;
+use super::subtree::SubtreeDelete;
+use super::{Prep, PrepContext, check_safe_for_java};
+use crate::acl::perms;
+use crate::code::Code;
+use crate::request::{Create, CreateKind, Request};
+use crate::tree::Tree;
+use crate::txn::TxnOp;
+
+/// A multi that is being prepared.
+#[derive(Debug, Default)]
+pub(super) struct PartialMulti {
+    /// One operation for each request that has succeeded.
+    ops: Vec<TxnOp>,
+    /// The recursive deletes that have begun, each with the index of its request.
+    subtrees: Vec<(usize, SubtreeDelete)>,
+    /// The index of the last request that grows the tree. It fails if the multi does not fit in memory.
+    last_growing: usize,
+    digest_before: u64,
+}
+
+impl Prep {
+    /// Begins or continues a multi. Returns `None` if `steps` run out. A failed multi is also a multi transaction, except where
+    /// ZooKeeper gives no per-operation results.
+    pub(super) fn multi(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        requests: &[Request<'_>],
+        steps: &mut usize,
+    ) -> Option<TxnOp> {
+        let mut multi = match self.unfinished.take() {
+            Some(multi) => *multi,
+            None => PartialMulti {
+                ops: Vec::with_capacity(requests.len()),
+                digest_before: self.digest,
+                ..PartialMulti::default()
+            },
+        };
+        match self.multi_ops(tree, cx, requests, &mut multi, steps) {
+            Ok(true) => Some(multi.into_success()),
+            Ok(false) => {
+                self.unfinished = Some(Box::new(multi));
+                None
+            }
+            Err(code) => {
+                self.roll_back(cx.zxid, multi.digest_before);
+                Some(multi.into_failure(code, requests))
+            }
+        }
+    }
+
+    /// Prepares the next requests until one fails. Returns whether all are prepared.
+    fn multi_ops(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        requests: &[Request<'_>],
+        multi: &mut PartialMulti,
+        steps: &mut usize,
+    ) -> Result<bool, Code> {
+        while let Some(request) = requests.get(multi.ops.len()) {
+            if !is_multi_op(request) {
+                return Err(Code::MarshallingError);
+            }
+            check_safe_for_java(tree, cx, request)?;
+            let growth_before = self.growth.of_request();
+            let op = match *request {
+                Request::Create(ref create) => self.create_in_multi(tree, cx, create)?,
+                Request::CreateIfNotExists(ref create) => {
+                    self.create_if_not_exists(tree, cx, create, requests.len() > 1)?
+                }
+                Request::RemoveRecursive { path: Some(path), limit } => {
+                    if !multi.subtree(cx, limit).advance(self, tree, cx, path, steps)? {
+                        return Ok(false);
+                    }
+                    TxnOp::no_change(path)
+                }
+                _ => self.simple(tree, cx, request)?,
+            };
+            if self.growth.of_request() > growth_before {
+                multi.last_growing = multi.ops.len();
+            }
+            multi.ops.push(op);
+        }
+        if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
+            multi.ops.truncate(multi.last_growing);
+            return Err(Code::SystemError);
+        }
+        Ok(true)
+    }
+
+    fn create_in_multi(&mut self, tree: &Tree, cx: &PrepContext<'_>, create: &Create<'_>) -> Result<TxnOp, Code> {
+        let mut effective = create.clone();
+        (effective.kind, effective.ttl) = effective_kind_in_multi(create).ok_or(Code::MarshallingError)?;
+        if effective.kind == CreateKind::Create2 && cx.settings.create2_in_multi_as_create {
+            effective.kind = CreateKind::Create;
+        }
+        self.create(tree, cx, &effective)
+    }
+
+    /// ClickHouse sends all ancestors of a path in one batch, including those that it would not touch without this operation.
+    /// In a batch, an existing node therefore needs no CREATE on its parent if the client can read it. Keeper requires CREATE.
+    fn create_if_not_exists(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        create: &Create<'_>,
+        is_batched: bool,
+    ) -> Result<TxnOp, Code> {
+        let path = create.path.filter(|_| !create.is_sequential()).ok_or(Code::BadArguments)?;
+        let created = self.create_in_multi(tree, cx, create);
+        let is_readable =
+            || self.lookup(tree, path).is_some_and(|node| cx.allow(tree, &node.state, perms::READ).is_ok());
+        match created {
+            Err(Code::NodeExists) => Ok(TxnOp::no_change(path)),
+            Err(Code::NoAuth) if is_batched && is_readable() => Ok(TxnOp::no_change(path)),
+            created => created,
+        }
+    }
+}
+
+impl PartialMulti {
+    /// Returns the state of the current request, which is a recursive delete of at most `limit` nodes.
+    fn subtree(&mut self, cx: &PrepContext<'_>, limit: u32) -> &mut SubtreeDelete {
+        if self.subtrees.last().is_none_or(|(at, _)| *at < self.ops.len()) {
+            let bytes_max = cx.settings.request_len_max.saturating_sub(cx.frame.map_or(0, Bytes::len));
+            let bytes_left = self.subtrees.last().map_or(bytes_max, |(_, previous)| previous.bytes_left());
+            self.subtrees.push((self.ops.len(), SubtreeDelete::new(limit, bytes_left)));
+        }
+        &mut self.subtrees.last_mut().expect("it was just added").1
+    }
+
+    fn into_success(self) -> TxnOp {
+        if self.subtrees.is_empty() {
+            return TxnOp::Multi(self.ops);
+        }
+        let (mut ops, mut subtrees) = (Vec::new(), self.subtrees.into_iter().peekable());
+        for (at, op) in self.ops.into_iter().enumerate() {
+            if let Some((_, subtree)) = subtrees.next_if(|(request, _)| *request == at) {
+                ops.extend(subtree.into_deletes());
+            }
+            ops.push(op);
+        }
+        TxnOp::Multi(ops)
+    }
+
+    fn into_failure(mut self, code: Code, requests: &[Request<'_>]) -> TxnOp {
+        if code == Code::MarshallingError || !requests.iter().all(is_multi_op) {
+            return TxnOp::Error(Code::MarshallingError.to_i32());
+        }
+        self.ops.push(TxnOp::Error(code.to_i32()));
+        self.ops.resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
+        TxnOp::Multi(self.ops)
+    }
+}
+
+/// Returns whether `request` is allowed in a multi. A create must also have valid flags.
+fn is_multi_op(request: &Request<'_>) -> bool {
+    match request {
+        Request::Create(create) | Request::CreateIfNotExists(create) => {
+            create.path.is_some() && effective_kind_in_multi(create).is_some()
+        }
+        Request::Delete { path, .. }
+        | Request::SetData { path, .. }
+        | Request::Check { path, .. }
+        | Request::CheckNotExists { path, .. }
+        | Request::RemoveRecursive { path, .. } => path.is_some(),
+        _ => false,
+    }
+}

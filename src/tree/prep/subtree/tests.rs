@@ -1,0 +1,98 @@
+//! Tests of recursive deletes.
+
+use alloc::collections::VecDeque;
+use alloc::string::String;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::fixture::{READ_ONLY, Server, check, create, delete, set, set_acl};
+
+fn remove(path: &str, limit: u32) -> Request<'_> {
+    Request::RemoveRecursive { path: Some(path), limit }
+}
+
+fn with_nodes(paths: &[&str]) -> Server {
+    let mut server = Server::new();
+    paths.iter().for_each(|path| _ = server.ok(&create(path)));
+    server
+}
+
+/// Runs a multi, and returns the index and the code of the operation that failed.
+fn failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)> {
+    let txn = server.prepare(&Request::Multi(requests.into()));
+    server.apply(txn.clone());
+    let TxnOp::Multi(ops) = txn.op else { panic!("{txn:?}") };
+    ops.iter().enumerate().find_map(|(at, op)| if let TxnOp::Error(code) = op { Some((at, *code)) } else { None })
+}
+
+#[test]
+fn all_subtrees_of_a_multi_share_the_limit_on_bytes() {
+    let mut server = with_nodes(&["/a", "/a/x", "/b", "/b/x"]);
+    let both = [remove("/a", 2), remove("/b", 2)];
+    server.settings.request_len_max = 4 * DELETE_BYTES + "/a/a/x/b/b/x".len() - 1;
+    assert_eq!(failure(&mut server, &both), Some((1, Code::NotEmpty.to_i32())));
+    server.settings.request_len_max += 1;
+    assert_eq!(failure(&mut server, &both), None);
+}
+
+#[test]
+fn the_parent_and_every_node_must_allow_it() {
+    for locked in ["/a", "/a/b", "/a/b/c"] {
+        let mut server = with_nodes(&["/a", "/a/b", "/a/b/c", "/a/b/d"]);
+        server.ok(&set_acl(locked, &[READ_ONLY], -1));
+        assert_eq!(failure(&mut server, &[remove("/a/b", 9)]), Some((0, Code::NoAuth.to_i32())));
+        assert!(server.exists("/a/b/d"));
+    }
+}
+
+#[test]
+fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
+    let mut server = with_nodes(&["/zookeeper/f", "/zookeeper/f/zookeeper_limits"]);
+    server.settings.spares_java = true;
+    for path in ["", "/", "/zookeeper", "/zookeeper/", "/zookeeper/quota", "/zookeeper/f"] {
+        assert_eq!(failure(&mut server, &[remove(path, 9)]), Some((0, Code::BadArguments.to_i32())), "{path}");
+    }
+}
+
+proptest! {
+    /// The name `a-` sorts between `a` and its children.
+    #[test]
+    fn the_result_is_the_same_whenever_earlier_writes_are_applied(
+        writes in proptest::collection::vec((0..5, "(/a-?){1,4}"), 0..120),
+        (applied, per_slice) in (0..120_usize, 0..30_usize),
+        (limit, fails_later) in (0..20_u32, any::<bool>()),
+    ) {
+        let (mut server, mut serial, mut pending) = (Server::new(), Server::new(), VecDeque::new());
+        for (kind, path) in &writes as &[(i32, String)] {
+            let request = match kind { 0 => delete(path, -1), 1 => set(path, "x", -1), _ => create(path) };
+            pending.push_back(server.prepare(&request));
+            serial.run(&request);
+        }
+        let mut apply = |server: &mut Server, count: usize| {
+            pending.drain(..count.min(pending.len())).for_each(|txn| _ = server.apply(txn));
+        };
+        apply(&mut server, applied);
+        let multi = Request::Multi([remove("/a", limit), check("/", fails_later.into())].into());
+        server.zxid = server.zxid.next().unwrap();
+        let mut slices = 1;
+        let txn = loop {
+            match server.prepare_slice(&multi, 1) {
+                Some(txn) => break txn,
+                None => apply(&mut server, per_slice),
+            }
+            slices += 1;
+        };
+        let next = server.prepare(&set("/", "", -1));
+        apply(&mut server, usize::MAX);
+        server.apply(txn);
+        server.apply(next);
+        server.tree.check();
+
+        let size = serial.tree.get("/a").map_or(0, |root| 1 + root.descendant_count());
+        let deleted = if fails_later || size > limit as usize { 0 } else { size };
+        assert_eq!(server.tree.node_count(), serial.tree.node_count() - deleted);
+        assert_eq!(server.exists("/a"), deleted < size);
+        assert!(slices > deleted);
+    }
+}
