@@ -191,8 +191,8 @@ impl ReceiveBuffer {
         self.tail += count_bytes;
     }
 
-    /// Releases all memory except for the bytes of an incomplete frame. Called when the socket has nothing to read.
-    pub(crate) fn release_idle_memory(&mut self) {
+    /// Releases all memory except for the bytes of an incomplete frame. Called before the connection waits.
+    pub fn release_idle_memory(&mut self) {
         let waiting = self.tail - self.head;
         let usual = self.pool.receive_len_bytes();
         if self.block.len() < usual || waiting > usual / COPY_OUT_DIVISOR {

@@ -484,7 +484,7 @@ fn outgoing_zab(packet: &Packet) -> Outgoing<'_> {
             Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with(|data| info.encode(data))
         }
         Packet::LeaderInfo { epoch, is_ringkeeper } => {
-            let capabilities = is_ringkeeper.then_some(Capabilities(EXTENSIONS));
+            let capabilities = is_ringkeeper.then_some(Capabilities(EXTENSIONS | Capabilities::PREPARES_KEEPER_WRITES));
             let info = LeaderInfo { protocol_version: PROTOCOL_VERSION, capabilities };
             Outgoing::bare(kind::LEADER_INFO, epoch_start(*epoch)).with(|data| info.encode(data))
         }

@@ -10,8 +10,9 @@ use std::borrow::Cow;
 
 use proto::error::DecodeError;
 use proto::jute::{Record, decode};
+use proto::keeper::{KeeperOp, WriteOp};
 use proto::record as wire;
-use proto::record::{CreateRequest, CreateTtlRequest, MultiOp, MultiRequest};
+use proto::record::{CreateRequest, CreateTtlRequest, MultiOp};
 use tree::acl::AclEntry;
 use tree::code::Code;
 use tree::request::{Create, CreateKind, Request};
@@ -31,12 +32,20 @@ pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
         wire::Request::SetAcl(request) => {
             Request::SetAcl { path: request.path.as_deref(), acl: entries(&request.acl), version: request.version }
         }
-        wire::Request::Multi(request) => multi(request),
+        wire::Request::Multi(request) => Request::Multi(request.ops.iter().map(multi_op).collect()),
         wire::Request::CloseSession => Request::CloseSession,
         // The leader computes the new configuration.
         wire::Request::Reconfig(_) => Request::Reconfig { text: None },
         _ => return None,
     })
+}
+
+/// Decodes one of ClickHouse Keeper's writes as a multi, and passes it to `act`.
+pub fn with_keeper_write<R>(op: KeeperOp, body: &[u8], act: impl FnOnce(&Request<'_>) -> R) -> R {
+    match WriteOp::decode_all(op, body) {
+        Ok(writes) => act(&Request::Multi(writes.iter().map(keeper_op).collect())),
+        Err(_) => act(&Request::MultiUndecodable),
+    }
 }
 
 /// Returns the path that most request bodies start with, without decoding the rest. For other requests the result is
@@ -65,8 +74,8 @@ fn set_data<'r>(request: &'r wire::SetDataRequest<'_>) -> Request<'r> {
     Request::SetData { path: request.path.as_deref(), data: request.data, version: request.version }
 }
 
-fn multi<'r>(request: &'r MultiRequest<'_>) -> Request<'r> {
-    let op = |op: &'r MultiOp<'_>| match op {
+fn multi_op<'r>(op: &'r MultiOp<'_>) -> Request<'r> {
+    match op {
         MultiOp::Create(request) => Request::Create(create(CreateKind::Create, request)),
         MultiOp::Create2(request) => Request::Create(create(CreateKind::Create2, request)),
         MultiOp::CreateContainer(request) => Request::Create(create(CreateKind::Container, request)),
@@ -74,8 +83,18 @@ fn multi<'r>(request: &'r MultiRequest<'_>) -> Request<'r> {
         MultiOp::Delete(request) => delete(request),
         MultiOp::SetData(request) => set_data(request),
         MultiOp::Check(request) => Request::Check { path: request.path.as_deref(), version: request.version },
-    };
-    Request::Multi(request.ops.iter().map(op).collect())
+    }
+}
+
+fn keeper_op<'r>(op: &'r WriteOp<'_>) -> Request<'r> {
+    match op {
+        WriteOp::Ordinary(op) => multi_op(op),
+        WriteOp::CheckNotExists(request) => {
+            Request::CheckNotExists { path: request.path.as_deref(), version: request.version }
+        }
+        WriteOp::CreateIfNotExists(request) => Request::CreateIfNotExists(create(CreateKind::Create, request)),
+        WriteOp::RemoveRecursive { path, limit } => Request::RemoveRecursive { path: path.as_deref(), limit: *limit },
+    }
 }
 
 fn entries<'r>(acl: &'r Option<Vec<wire::Acl<'_>>>) -> Option<Vec<AclEntry<'r>>> {
@@ -126,7 +145,7 @@ mod tests {
             MultiOp::CreateContainer(request(4)),
             MultiOp::Delete(delete),
         ];
-        let wire = wire::Request::Multi(MultiRequest { ops });
+        let wire = wire::Request::Multi(wire::MultiRequest { ops });
         let Some(Request::Multi(ops)) = to_tree(&wire) else { panic!("no multi") };
         let seen = ops.iter().map(|op| match op {
             Request::Create(create) => (create.kind.to_wire(), create.flags),

@@ -3,6 +3,8 @@
 
 use std::str::FromStr;
 
+use proto::keeper::Extensions;
+
 use crate::{EffectiveSetting, LocalSettings};
 
 /// The share of the available memory that the tree, the connections and recent results may use together.
@@ -16,6 +18,8 @@ const DATA_MIN_DIVISOR: u64 = 8;
 pub struct AddedSettings {
     /// `ringkeeper.dataMemoryMb`: the limit for one copy of the tree, in bytes; 0 means no limit. Default `None` (`auto`).
     pub data_limit_bytes: Option<u64>,
+    /// `ringkeeper.keeperExtensions`: what a client gets that reads ClickHouse Keeper's feature flags. Default `Reads`.
+    pub keeper_extensions: Extensions,
     /// `ringkeeper.leaderPriority`: from 0 to 100. A leader hands over to a voter with a higher one. Default 1.
     pub leader_priority: u8,
     /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers. Default `None`.
@@ -27,6 +31,11 @@ impl AddedSettings {
     pub fn new(settings: &[EffectiveSetting]) -> AddedSettings {
         AddedSettings {
             data_limit_bytes: number::<u32>(settings, "ringkeeper.dataMemoryMb").map(|mib| u64::from(mib) << 20),
+            keeper_extensions: match text(settings, "ringkeeper.keeperExtensions") {
+                Some("off") => Extensions::Off,
+                Some("all") => Extensions::All,
+                _ => Extensions::Reads,
+            },
             leader_priority: number(settings, "ringkeeper.leaderPriority").unwrap_or(1),
             observer_master_port: number(settings, "observerMasterPort").filter(|port| *port > 0),
         }
@@ -47,7 +56,11 @@ fn auto_data_mib(available_mib: u64, others_mib: u64, trees: u64) -> u64 {
 }
 
 fn number<T: FromStr>(settings: &[EffectiveSetting], key: &str) -> Option<T> {
-    settings.iter().find(|setting| setting.key == key)?.value.parse().ok()
+    text(settings, key)?.parse().ok()
+}
+
+fn text<'s>(settings: &'s [EffectiveSetting], key: &str) -> Option<&'s str> {
+    settings.iter().find(|setting| setting.key == key).map(|setting| &*setting.value)
 }
 
 #[cfg(test)]

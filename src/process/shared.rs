@@ -41,6 +41,8 @@ pub struct Shared {
     has_proxy: AtomicBool,
     /// The ensemble id that proxies receive, or 0. It is set before the first handshake of a term completes.
     pub ensemble_id: AtomicU64,
+    /// Whether the leader is unable to prepare ClickHouse Keeper's writes. It is set together with `ensemble_id`.
+    pub leader_lacks_extensions: AtomicBool,
     trace_mask: AtomicI64,
     /// The memory held by all connections, in bytes. Updated in coarse steps, so that ordinary requests do not touch
     /// it.
@@ -119,6 +121,7 @@ impl Shared {
             log_room: AtomicU8::new(LogRoom::Free as u8),
             has_proxy: AtomicBool::new(false),
             ensemble_id: AtomicU64::new(0),
+            leader_lacks_extensions: AtomicBool::new(false),
             trace_mask: AtomicI64::new(trace_mask),
             held_bytes: AtomicUsize::new(0),
             counts: Mutex::new(ConnectionCounts {

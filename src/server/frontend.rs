@@ -20,6 +20,7 @@ pub(crate) mod context;
 mod control;
 mod digests;
 mod dispatch;
+mod extensions;
 pub mod four_letter;
 mod from_replica;
 mod handshake;
@@ -66,7 +67,7 @@ use context::Context;
 use digests::Digests;
 use dispatch::{Dispatcher, HEADER_LEN, Intake};
 use output::Output;
-use pipeline::{LongReply, Pipeline};
+use pipeline::Pipeline;
 use responder::Responder;
 use responder::long::LongReplies;
 use responder::stats::ReplyStats;
@@ -196,6 +197,7 @@ impl Frontend {
 
     /// Handles all frames in `inbox`, or as many as backpressure and one slice of work allow.
     pub fn on_bytes(&mut self, id: ConnId, inbox: &mut ReceiveBuffer, now: Now) -> ReaderAction {
+        self.long_replies.unpark(&self.context, |parked| parked == id);
         self.dispatcher(id, now).map_or(ReaderAction::Close, |mut dispatcher| dispatcher.on_bytes(inbox))
     }
 
@@ -229,6 +231,8 @@ impl Frontend {
     /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections that use much
     /// of it.
     pub fn check_connections(&mut self, now: Now) {
+        // A reader task that waits for bytes does not notice that its outbox has drained.
+        self.long_replies.unpark(&self.context, |_| true);
         self.intake.backpressure.touch_paused(&mut self.conns, &self.context, now);
         self.output.account_for_sent(&mut self.conns, &mut self.budget);
         self.budget.evict_stalled(&mut self.conns, &mut self.metrics, now);
@@ -292,8 +296,8 @@ impl Frontend {
         self.intake.backpressure.leave(&mut conn);
         self.budget.update(&mut conn);
         self.output.forget(&mut conn);
-        if let Some(LongReply::Listing(listing)) = conn.pipeline.long_reply() {
-            self.tree().borrow_mut().listing_cancel(listing.id());
+        if let Some(reply) = conn.pipeline.long_reply() {
+            reply.release(&mut self.tree().borrow_mut());
         }
         let Context { shared, index, to_replica, .. } = &self.context;
         shared.leave(conn.peer().ip());

@@ -255,8 +255,12 @@ impl Replica {
     /// Continues with the work that earlier turns have left over, and announces committed transactions. It does at most
     /// one slice of each kind of work. Returns whether there is more.
     pub fn announce(&mut self, now: Now) -> bool {
-        self.resume_input(now);
-        self.lead(now, |leading| leading.close_expired());
+        if self.role.is_preparing() {
+            self.continue_write(now);
+        } else {
+            self.resume_input(now);
+            self.lead(now, |leading| leading.close_expired());
+        }
         self.announce_committed(now)
     }
 
@@ -314,7 +318,8 @@ impl Replica {
     pub fn is_busy(&self) -> bool {
         let has_left = self.member.as_deref().is_some_and(|(_, driver)| driver.is_stopping());
         let awaits_leader = has_left && (!self.clients.forwarded.is_empty() || self.clients.syncs.len() > 0);
-        self.can_resume_held() || if self.role.leads() { self.outstanding() > 0 } else { awaits_leader }
+        self.can_resume_held()
+            || if self.role.leads() { self.outstanding() > 0 || self.role.is_preparing() } else { awaits_leader }
     }
 
     /// Leaves the ensemble, and sends `End` to every frontend, the link and the log, after all other messages.
@@ -368,6 +373,15 @@ impl Replica {
         !self.clients.held.is_empty() && !self.role.must_hold(&self.db)
     }
 
+    /// Prepares the next slice of a write. Once it is ordered, expired sessions go first, because the next write may be as long.
+    fn continue_write(&mut self, now: Now) {
+        self.lead(now, |leading| leading.continue_write());
+        if !self.role.is_preparing() {
+            self.lead(now, |leading| leading.close_expired());
+            self.drive(now, |driver| driver.resume_learners_in_turn());
+        }
+    }
+
     /// Handles one slice of the packets and one of the requests that had to wait.
     fn resume_input(&mut self, now: Now) {
         self.drive(now, |driver| driver.resume_deferred());
@@ -391,6 +405,7 @@ impl Replica {
 
     fn has_backlog(&self) -> bool {
         self.db.committed_txns().next().is_some()
+            || self.role.is_preparing()
             || self.can_resume_held()
             || (self.role.sequencer().is_some_and(Sequencer::has_expired)
                 && !self.role.is_paused()

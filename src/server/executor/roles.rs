@@ -53,10 +53,11 @@ impl<H: Host> ExecutorState<H> {
         let RecoveredData { tree, epochs, committed_members, snapshot_dir, record_len_max, cost } = loaded;
         let tree = Rc::new(RefCell::new(own_tree(tree, replica.is_some()).await));
         let now = Now::read();
-        let ExecutorContext { config, layout, shared, frontend_count, .. } = self.context.clone();
+        let ExecutorContext { config, added, layout, shared, frontend_count, .. } = self.context.clone();
         let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
         let result_buffer_bytes = settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max);
-        let settings = Rc::new(FrontendSettings { result_buffer_bytes, ..settings });
+        let settings =
+            Rc::new(FrontendSettings { result_buffer_bytes, extensions: added.keeper_extensions, ..settings });
         let replica = replica.map(|ends| {
             let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.context.has_peers));
             let log = LogPort::new(

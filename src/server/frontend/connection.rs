@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use ids::{Millis, SessionId};
 use metrics::RequestLatency;
+use proto::keeper::Extensions;
 use proto::opcode::OpCode;
 use proto::record::ProxyHello;
 use runtime::clock::Now;
@@ -148,8 +149,17 @@ pub(crate) struct Notifications {
     pub unflushed_bytes: usize,
     /// Bytes added since the outbox was last empty.
     pub unsent_bytes: usize,
-    /// The frames that wait for a listing to finish.
+    /// The frames that wait for a long reply to finish.
     pub held: Vec<u8>,
+}
+
+/// The optional parts of the protocol that a client uses.
+#[derive(Default)]
+pub(crate) struct Dialect {
+    /// Whether its handshake had the readOnly field, and so expects it back.
+    pub knows_read_only: bool,
+    /// ClickHouse Keeper's extensions. `None` until the first request decides.
+    pub extensions: Option<Extensions>,
 }
 
 /// One connection.
@@ -166,8 +176,7 @@ pub(crate) struct Conn {
     pub session: SessionId,
     /// Negotiated timeout, ms.
     pub timeout_ms: i32,
-    /// Whether the client's handshake had the readOnly field, and so expects it back.
-    pub knows_read_only: bool,
+    pub dialect: Dialect,
     /// Set if the handshake declared that `ringkeeper proxy` makes this connection.
     pub proxy: Option<ProxyHello>,
     /// Rebalancing spares this connection: its client is ClickHouse, or has come back after it was disconnected.
@@ -205,7 +214,7 @@ impl Conn {
             phase: Phase::Handshake,
             session: SessionId::NONE,
             timeout_ms: 0,
-            knows_read_only: false,
+            dialect: Dialect::default(),
             proxy: None,
             sender: None,
             is_pinned: false,
@@ -225,6 +234,11 @@ impl Conn {
     /// Returns the client's address.
     pub fn peer(&self) -> SocketAddr {
         self.link.peer_addr()
+    }
+
+    #[inline]
+    pub fn extensions(&self) -> Extensions {
+        self.dialect.extensions.unwrap_or_default()
     }
 
     pub fn timeout(&self) -> Duration {

@@ -12,7 +12,9 @@ use std::time::Duration;
 use ids::{SessionId, Xid};
 use metrics::{Counter, Latency};
 use net::buffer::{Frame, ReceiveBuffer, RequestCopier};
+use output::log_throttle::LogThrottle;
 use proto::jute::decode;
+use proto::keeper::{Extensions, FirstRequest};
 use proto::opcode::OpCode;
 use proto::record::{CONTROL_OP, RESUME_OP, RequestHeader, xid};
 use runtime::work::{self, Slice};
@@ -33,7 +35,7 @@ use super::pipeline::{Answer, RequestContext};
 use super::responder::Responder;
 use super::resume::ring::ResultRing;
 use super::throttle::{self, HandshakeBucket};
-use super::{ReaderAction, control, four_letter, handshake, read, rewatch};
+use super::{ReaderAction, control, extensions, four_letter, handshake, read, rewatch};
 use crate::mailbox::messages::{ReplyTo, ToReplica, Write};
 
 /// Maximum length of a connection's first frame. A ConnectRequest has 45 bytes, and a client without a session should
@@ -53,6 +55,7 @@ pub struct Intake {
     pub status_queries: StatusQueries,
     pub handshakes: HandshakeBucket,
     wrong_protocol: WrongProtocolLog,
+    warnings: LogThrottle,
     /// Copies the requests of this turn that have to wait.
     copier: RequestCopier,
 }
@@ -61,7 +64,8 @@ impl Intake {
     pub fn new(context: &Context) -> Intake {
         let (settings, (auth, status_queries, wrong_protocol, copier)) = (&context.settings, Default::default());
         let handshakes = HandshakeBucket::new(settings.config.local.connection_throttle.clone(), settings.started);
-        Intake { backpressure: Backpressure::new(context), auth, status_queries, handshakes, wrong_protocol, copier }
+        let (backpressure, warnings) = (Backpressure::new(context), LogThrottle::of_clients());
+        Intake { backpressure, auth, status_queries, handshakes, wrong_protocol, warnings, copier }
     }
 }
 
@@ -87,6 +91,10 @@ impl Dispatcher<'_> {
         self.intake.backpressure.end_pass(pass, conn, inbox, context);
         if matches!(next, ReaderAction::Wait | ReaderAction::Yield) {
             budget.keep_received(conn, inbox.bytes().len(), pass.is_served);
+            // The budget counts only the copy of a long multiRead.
+            if pass.is_served && inbox.held_bytes() > 2 * context.settings.frame_len_max_bytes {
+                inbox.release_idle_memory();
+            }
         }
         self.intake.copier.clear();
         let took = runtime::since(now.instant);
@@ -116,7 +124,9 @@ impl Dispatcher<'_> {
             _ if matches!(conn.login, SaslState::Verifying) => return Some(ReaderAction::Wait),
             phase => phase == Phase::Handshake,
         };
-        let len_max = context.settings.frame_len_max_bytes.min(if is_first { FIRST_FRAME_MAX } else { usize::MAX });
+        let usual = context.settings.frame_len_max_bytes;
+        let len_max =
+            if is_first { usual.min(FIRST_FRAME_MAX) } else { conn.extensions().frame_len_max(inbox.bytes(), usual) };
         if let Some(cause) = self.intake.backpressure.cause(conn, inbox, pass, context, budget) {
             return Some(self.pause(cause, *pass));
         }
@@ -184,9 +194,10 @@ impl Dispatcher<'_> {
             tracing::debug!(peer = %conn.peer(), op = header.op, "closing a connection: a request interrupts its resume");
             return Some(ReaderAction::Close);
         }
-        let op = OpCode::from_wire(header.op).filter(|op| op.is_client_request());
+        let (op, extension) = conn.extensions().interpret(header.op);
+        let op = op.filter(|op| op.is_client_request());
         let xid = if op == Some(OpCode::Ping) { xid::PING } else { header.xid };
-        let request = RequestContext { xid, op, received: conn.pause.held_since.unwrap_or(now.instant) };
+        let request = RequestContext { xid, op, extension, received: conn.pause.held_since.unwrap_or(now.instant) };
         let (body, enforced) = (&bytes[HEADER_LEN..], &context.settings.auth.enforced_schemes);
         match op {
             _ if throttle::refuses_large(bytes.len(), context, metrics) => Some(ReaderAction::Close),
@@ -197,7 +208,7 @@ impl Dispatcher<'_> {
             }
             op => {
                 if self.client.stats.sampler.is_due() {
-                    self.sample(op, body);
+                    self.sample(header.op, body);
                 }
                 let next = self.start(request, op.ok_or(header.op), frame);
                 self.client.stats.sampler.end_request();
@@ -207,8 +218,8 @@ impl Dispatcher<'_> {
     }
 
     /// Samples a request for the web page's top lists.
-    fn sample(&mut self, op: Option<OpCode>, body: &[u8]) {
-        let is_multi = matches!(op, Some(OpCode::Multi | OpCode::MultiRead));
+    fn sample(&mut self, opcode: i32, body: &[u8]) {
+        let is_multi = matches!(OpCode::from_wire(opcode), Some(OpCode::Multi | OpCode::MultiRead));
         let path = body.get(if is_multi { MULTI_HEADER_LEN } else { 0 }..).and_then(codec::request::peek_path);
         let client = SampledClient { session: self.client.conn.session, peer: self.client.conn.peer() };
         self.client.stats.sampler.record(client, path, HEADER_LEN + body.len());
@@ -220,10 +231,17 @@ impl Dispatcher<'_> {
         let (client, body) = (&mut self.client, &frame.bytes()[HEADER_LEN..]);
         assert_ne!(client.conn.session, SessionId::NONE, "a connection that is served has a session");
         client.conn.touch(client.context, client.now);
+        let first = client.conn.dialect.extensions.is_none().then(|| FirstRequest::new(request.xid, request.op, body));
+        if first.is_some_and(|first| first != FirstRequest::Preliminary) {
+            client.conn.dialect.extensions = Some(Extensions::Off);
+        }
         if request.received == client.now.instant {
             client.metrics.time(Latency::ThrottleQueue, Duration::ZERO);
         } else if let Err(next) = throttle::check_wait(client, request) {
             return next;
+        }
+        if let Some(FirstRequest::Discovery(path)) = first {
+            extensions::grant(client, path, &mut self.intake.warnings);
         }
         match op {
             Ok(OpCode::CloseSession) => {
@@ -256,7 +274,7 @@ impl Dispatcher<'_> {
             return self.client.answer_read(turn, &frame.bytes()[HEADER_LEN..], &identities);
         }
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        let is_long = read::is_long(&self.client.context.tree.borrow(), op, &body);
+        let is_long = read::is_long(&self.client.context.tree.borrow(), (op, request.extension), &body);
         self.client.conn.pipeline.push(request, Answer::Read { body, identities, is_long });
     }
 
@@ -269,12 +287,14 @@ impl Dispatcher<'_> {
             return client.reply_code(turn, 0, code.to_i32());
         }
         let body = self.intake.copier.body(frame, HEADER_LEN);
-        let (reply_to, session) = (client.submit(request, body.len()), client.conn.session);
-        if op == OpCode::Multi && client.context.mode != Mode::Standalone {
+        let RequestContext { extension, received, .. } = request;
+        let len = body.len() + extension.map_or(0, |op| extensions::expansion_bytes(op, &body));
+        let (reply_to, session) = (client.submit(request, len), client.conn.session);
+        if extension.is_some() || (op == OpCode::Multi && client.context.mode != Mode::Standalone) {
             client.conn.pipeline.keep_multi(&body);
         }
         let (cxid, identities) = (Xid::new(request.xid), Arc::clone(&client.conn.identities));
-        let write = Write { reply_to, session, cxid, op, body, identities, received: request.received };
+        let write = Write { reply_to, session, cxid, op, extension, body, identities, received };
         if client.context.settings.audit.is_some() {
             client.output.audit.remember(&write, client.conn.peer().ip());
         }

@@ -21,7 +21,7 @@ use super::dispatch::Dispatcher;
 use super::inspect::status_query::Requester;
 use super::pipeline::{Answer, Backlog};
 use super::watching::Notifier;
-use super::{Frontend, control, handshake, resume};
+use super::{Frontend, control, extensions, handshake, resume};
 use crate::mailbox::messages::{ClientConn, Committed, ConnId, ReplyTo, ToFrontend};
 use crate::monitor;
 
@@ -45,6 +45,7 @@ impl Frontend {
                 monitor::notify(|monitor| monitor.on_applied(&committed.txn, &self.tree().borrow()));
                 (applied, commits) = (Some(committed.txn.zxid), commits + 1);
             }
+            self.limit_read_views(now);
         }
         if applied.is_some() {
             self.metrics.time(Latency::StageApply, runtime::since(began));
@@ -105,6 +106,15 @@ impl Frontend {
             && let Some(conn) = self.conns.unbind(txn.session).filter(|conn| conn.phase != Phase::Finished)
         {
             conn.close();
+        }
+    }
+
+    /// Ends the oldest long replies while the tree keeps too many earlier states of nodes for them.
+    fn limit_read_views(&mut self, now: Now) {
+        while self.tree().borrow().view_bytes() > self.budget.reply_max_bytes()
+            && let Some(id) = self.long_replies.with_oldest_view(&mut self.conns)
+        {
+            self.respond(id, now, |client| client.complete_long_reply());
         }
     }
 
@@ -203,6 +213,7 @@ impl Frontend {
             self.digests.publish(&self.context);
         } else if mode != Mode::ReadOnly {
             self.results.on_caught_up();
+            extensions::close_unsupported(&mut self.conns, &self.context);
         }
         if !self.context.serves_clients() {
             self.conns.iter_mut().filter(|conn| conn.phase != Phase::Handshake).for_each(Conn::close);

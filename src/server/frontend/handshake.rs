@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ids::{SessionId, Zxid};
 use metrics::Counter;
 use process::shared::shedding::Admission;
+use proto::keeper::ProxyExtensions;
 use proto::opcode::OpCode;
 use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyMove};
 use status::roles::Mode;
@@ -21,7 +22,7 @@ use super::pipeline::{RequestContext, Turn};
 use super::responder::Responder;
 use super::resume::ring::ResultRing;
 use super::throttle::HandshakeBucket;
-use super::{ReaderAction, resume};
+use super::{ReaderAction, extensions, resume};
 use crate::mailbox::messages::{Resume, ToReplica};
 
 /// Passes a handshake to the replica, unless the client must try another member.
@@ -39,12 +40,14 @@ pub fn begin(
     }
     let conn = &mut *client.conn;
     (conn.phase, conn.timeout_ms) = (Phase::Establishing, timeout_ms);
-    (conn.knows_read_only, conn.proxy) = (record.read_only.is_some(), ProxyHello::find(frame));
+    (conn.dialect.knows_read_only, conn.proxy) = (record.read_only.is_some(), ProxyHello::find(frame));
+    conn.dialect.extensions = conn.proxy.and_then(|_| ProxyExtensions::of_client(frame)).min(Some(settings.extensions));
     if conn.proxy.is_some() && !conn.has_forwarded_subject() {
         // The address and the certificate are the proxy's, and must not become its clients' rights.
         conn.identities = Arc::from([]);
     }
-    let request = RequestContext { xid: 0, op: Some(OpCode::CreateSession), received: client.now.instant };
+    let request =
+        RequestContext { xid: 0, op: Some(OpCode::CreateSession), extension: None, received: client.now.instant };
     // The replica checks whether the client has seen a later state, because this frontend may lag slightly behind it.
     let (reply_to, seen) = (client.submit(request, 0), Zxid::from_wire(record.last_zxid_seen));
     client.context.to_replica.post(if session == SessionId::NONE {
@@ -61,7 +64,7 @@ pub fn begin(
 /// Sends the ConnectResponse. If the session `is_granted`, the connection starts serving it.
 pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_granted: bool, results: &mut ResultRing) {
     let (conn, secret) = (&mut *client.conn, password(session));
-    let read_only = conn.knows_read_only.then_some(client.context.mode == Mode::ReadOnly);
+    let read_only = conn.dialect.knows_read_only.then_some(client.context.mode == Mode::ReadOnly);
     let response = if is_granted {
         (conn.phase, conn.session) = (Phase::Serving, session);
         conn.reader.notify();
@@ -74,7 +77,17 @@ pub fn respond(client: &mut Responder<'_>, turn: Turn, session: SessionId, is_gr
     };
     // A proxy always gets the welcome, so that it can disregard a refusal by another ensemble.
     let response = match conn.proxy {
-        Some(_) => resume::welcome(client.context, results, conn.sender_address(), response),
+        Some(ProxyHello { is_health_check }) => {
+            // A health check's connection can outlive the leader.
+            let offered =
+                if is_health_check { client.context.settings.extensions } else { extensions::offered(client.context) };
+            ProxyExtensions(Some(offered)).append_to(resume::welcome(
+                client.context,
+                results,
+                conn.sender_address(),
+                response,
+            ))
+        }
         None => proto::jute::encode(&response),
     };
     client.reply_to_handshake(turn, &response);

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use tree::acl::Identity;
 use tree::code::Code;
 
-use super::read::listing::PendingListing;
-use super::read::multi_read::PendingMultiRead;
+use super::read::long_reply::LongReply;
 
 /// Maximum queued requests per connection. This is needed in addition to `globalOutstandingLimit`, which counts only
 /// requests with a positive xid.
@@ -36,6 +36,8 @@ pub struct RequestContext {
     pub xid: i32,
     /// The operation, or `None` for an unknown opcode.
     pub op: Option<OpCode>,
+    /// Set for one of ClickHouse Keeper's requests. `op` is then the closest of ZooKeeper's.
+    pub extension: Option<KeeperOp>,
     /// When the request arrived.
     pub received: Instant,
 }
@@ -69,12 +71,6 @@ pub(crate) enum Answer {
     Refusal(Code),
     /// With this encoded record.
     Record(Bytes),
-}
-
-/// A reply that is being written slice by slice.
-pub(crate) enum LongReply {
-    Listing(Box<PendingListing>),
-    MultiRead(Box<PendingMultiRead>),
 }
 
 /// The requests of one connection.
@@ -122,15 +118,21 @@ impl Pipeline {
         self.entries.is_empty() && !self.is_answering
     }
 
+    /// Whether other requests wait for the current turn.
+    pub fn has_queued(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
     pub fn backlog(&self) -> Backlog {
         self.backlog
     }
 
     /// Whether the next request may start. None may while a control request is unanswered, so that no write overtakes it.
     #[inline]
-    pub fn may_start(&self, is_write: impl FnOnce() -> bool) -> bool {
+    pub fn may_start(&self, waits_for_long_reads: impl FnOnce() -> bool) -> bool {
         let is_control = |last: &Entry| last.request.op.is_none() && matches!(last.wait, Wait::Result(..));
-        let must_wait = self.entries.back().is_some_and(is_control) || (self.backlog.long_reads > 0 && is_write());
+        let must_wait =
+            self.entries.back().is_some_and(is_control) || (self.backlog.long_reads > 0 && waits_for_long_reads());
         self.entries.len() < LEN_MAX && !must_wait
     }
 

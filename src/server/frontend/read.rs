@@ -5,26 +5,31 @@
 
 pub mod chunked_reply;
 pub mod listing;
+pub(crate) mod long_reply;
 pub mod multi_read;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use codec::request::decoded;
 use ids::SessionId;
 use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
-use proto::jute::Record as _;
+use proto::jute::{Reader, Record as _};
+use proto::keeper::{Extensions, FLAGS_PATH, KeeperOp, ListFilter, ReadKind};
 use proto::opcode::OpCode;
 use proto::record::{
     AddWatchRequest, CheckWatchesRequest, ClientInfo, ErrorResponse, ExistsRequest, GetAclRequest,
-    GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, GetChildrenRequest, GetDataRequest,
+    GetAllChildrenNumberRequest, GetAllChildrenNumberResponse, GetChildrenRequest, GetDataRequest, GetDataResponse,
     GetEphemeralsRequest, GetEphemeralsResponse, RemoveWatchesRequest, SyncRequest, WhoAmIResponse,
 };
 use runtime::work;
 use tree::Data;
 use tree::acl::Identity;
 use tree::code::Code;
+use tree::read_view::ReadView;
 use tree::scheme::Schemes;
+use tree::stat::Stat;
 use tree::tree::Tree;
 use tree::watch::{Watch, WatcherId, WatcherType, Watches};
 
@@ -34,8 +39,8 @@ use chunked_reply::Sink;
 /// The number of children whose names are one unit of work.
 const NAMES_PER_UNIT: usize = 16;
 
-/// ClickHouse reads this znode, below its chroot, at the start of each session. It never resumes a session.
-const CLICKHOUSE_FIRST_READ: &str = "/keeper/feature_flags";
+/// A read's operation, and the extension that it is, if any.
+type ReadCode = (OpCode, Option<KeeperOp>);
 
 /// A tree as seen by a client with certain identities.
 #[derive(Clone, Copy)]
@@ -49,7 +54,7 @@ pub(super) struct TreeView<'t> {
 pub(super) enum Unanswered {
     Refused(Code),
     /// The children of this node must be listed in slices.
-    ManyChildren(Box<str>),
+    ManyChildren(Box<str>, ReadKind),
     /// A multiRead needs several slices. The metrics already include this many of its reads.
     ManyReads(usize),
 }
@@ -60,12 +65,21 @@ impl From<Code> for Unanswered {
     }
 }
 
+/// The state of the tree that a long reply reflects, and the identities of its client.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadPoint {
+    pub view: ReadView,
+    pub zxid: i64,
+    pub identities: Arc<[Identity]>,
+}
+
 /// The handler of one read.
 pub(super) struct Reading<'a> {
     pub view: TreeView<'a>,
     pub watches: &'a mut Watches,
     pub watcher: WatcherId,
     pub session: SessionId,
+    pub extensions: Extensions,
     /// Set if the read shows that the client cannot move to another member.
     pub is_pinned: &'a mut bool,
     pub traffic: &'a mut Namespaces,
@@ -74,15 +88,20 @@ pub(super) struct Reading<'a> {
 impl Reading<'_> {
     /// Writes the record of the reply.
     #[inline]
-    pub fn answer(&mut self, op: OpCode, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+    pub fn answer(
+        &mut self,
+        (op, extension): ReadCode,
+        body: &[u8],
+        frame: &mut ReplyFrame<'_>,
+    ) -> Result<(), Unanswered> {
         let TreeView { tree, schemes, identities } = self.view;
         match op {
             OpCode::Ping => {}
             OpCode::Sync => frame.writer().string(decoded::<SyncRequest<'_>>(body)?.path.as_deref()),
             OpCode::Exists => self.exists(&decoded(body)?, frame)?,
             OpCode::GetData => self.get_data(&decoded(body)?, frame)?,
-            OpCode::GetChildren | OpCode::GetChildren2 => self.get_children(op, &decoded(body)?, frame)?,
-            OpCode::MultiRead => self.view.answer_short(body, frame, self.traffic)?,
+            OpCode::GetChildren | OpCode::GetChildren2 => self.get_children((op, extension), body, frame)?,
+            OpCode::MultiRead => self.view.answer_short(body, self.extensions, frame, self.traffic)?,
             OpCode::GetAcl => {
                 let (acl, stat) = tree.read_acl(&decoded::<GetAclRequest<'_>>(body)?.path, identities, schemes)?;
                 codec::reply::encode_acl(&acl, &mut frame.writer());
@@ -137,27 +156,34 @@ impl Reading<'_> {
     }
 
     fn get_data(&mut self, request: &GetDataRequest<'_>, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
-        *self.is_pinned |= request.path.ends_with(CLICKHOUSE_FIRST_READ);
-        let node = self.view.tree.readable(&request.path, self.view.identities, self.view.schemes)?;
+        // ClickHouse never resumes a session. Some of its versions read the flags below their chroot.
+        *self.is_pinned |= request.path.ends_with(FLAGS_PATH);
+        let node = match self.view.tree.readable(&request.path, self.view.identities, self.view.schemes) {
+            Err(Code::NoNode) if !request.watch => return self.announce_extensions(&request.path, frame),
+            node => node?,
+        };
         self.traffic.read(&request.path, put_data(node.data(), frame));
         codec::reply::stat(&node.stat()).encode(&mut frame.writer());
         self.watch(request.watch, &request.path, Watch::Data);
         Ok(())
     }
 
-    fn get_children(
-        &mut self,
-        op: OpCode,
-        request: &GetChildrenRequest<'_>,
-        frame: &mut ReplyFrame<'_>,
-    ) -> Result<(), Unanswered> {
+    fn announce_extensions(&self, path: &str, frame: &mut ReplyFrame<'_>) -> Result<(), Code> {
+        let (_, data) = self.extensions.announcement(path).ok_or(Code::NoNode)?;
+        let stat = codec::reply::stat(&Stat { data_length: data.len() as i32, ..Stat::default() });
+        GetDataResponse { data: Some(data), stat }.encode(&mut frame.writer());
+        Ok(())
+    }
+
+    fn get_children(&mut self, code: ReadCode, body: &[u8], frame: &mut ReplyFrame<'_>) -> Result<(), Unanswered> {
+        let (request, kind) = decode_list(code, body).ok_or(Code::MarshallingError)?;
         let node = self.view.tree.readable(&request.path, self.view.identities, self.view.schemes)?;
         self.watch(request.watch, &request.path, Watch::Child);
-        if listing::is_long(&node) {
-            return Err(Unanswered::ManyChildren((*request.path).into()));
+        if listing::is_long(&node, kind) {
+            return Err(Unanswered::ManyChildren((*request.path).into(), kind));
         }
         self.traffic.read(&request.path, put_names(node.children(), frame));
-        if op == OpCode::GetChildren2 {
+        if kind != ReadKind::Children {
             codec::reply::stat(&node.stat()).encode(&mut frame.writer());
         }
         Ok(())
@@ -171,13 +197,24 @@ impl Reading<'_> {
 }
 
 /// Returns whether the reply to a read would take several turns with this tree.
-pub(super) fn is_long(tree: &Tree, op: OpCode, body: &[u8]) -> bool {
+pub(super) fn is_long(tree: &Tree, (op, extension): ReadCode, body: &[u8]) -> bool {
     match op {
-        OpCode::GetChildren | OpCode::GetChildren2 => decoded::<GetChildrenRequest<'_>>(body)
-            .is_ok_and(|request| tree.get(&request.path).is_some_and(|node| listing::is_long(&node))),
+        OpCode::GetChildren | OpCode::GetChildren2 => decode_list((op, extension), body)
+            .is_some_and(|(request, kind)| tree.get(&request.path).is_some_and(|node| listing::is_long(&node, kind))),
         OpCode::MultiRead => multi_read::is_long(tree, body),
         _ => false,
     }
+}
+
+fn decode_list(code: ReadCode, body: &[u8]) -> Option<(GetChildrenRequest<'_>, ReadKind)> {
+    let mut reader = Reader::new(body);
+    let request = GetChildrenRequest::decode(&mut reader).ok()?;
+    let kind = match code {
+        (OpCode::GetChildren, _) => ReadKind::Children,
+        (_, None) => ReadKind::ChildrenAndStat(ListFilter::All),
+        (_, Some(_)) => ReadKind::ChildrenAndStat(ListFilter::decode(&mut reader).ok()?),
+    };
+    Some((request, kind))
 }
 
 /// Writes a znode's data, and returns its length.

@@ -1,9 +1,11 @@
 //! Encodes the result of a write as the record of its reply.
 
-use proto::jute::{Reader, Record as _, Writer};
+use proto::jute::{Record as _, Writer};
+use proto::keeper::{KeeperOp, WriteOp, translate_reply};
 use proto::opcode::OpCode;
-use proto::record::{ErrorResponse, GetDataResponse, MultiHeader, MultiOp, MultiRequest, encode_multi_end};
+use proto::record::{ErrorResponse, GetDataResponse, MultiHeader, MultiOp, encode_multi_end};
 use tree::apply::OpResult;
+use tree::code::Code;
 use tree::request::CreateKind;
 
 /// Appends the record of a write's reply. Failed operations have none.
@@ -27,6 +29,13 @@ pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
     }
 }
 
+/// Returns the record or the error code that answers one of ClickHouse Keeper's writes.
+pub(super) fn keeper_reply(op: KeeperOp, body: &[u8], result: &OpResult<'_>) -> Result<Vec<u8>, i32> {
+    let mut record = Vec::new();
+    encode_result(result, &mut Writer::new(&mut record));
+    translate_reply(op, body, &record).unwrap_or(Err(Code::MarshallingError.to_i32()))
+}
+
 /// Returns the result of the multi in `body` with a stat for each create2, or `None` if `result` needs no change.
 ///
 /// An ensemble logs such a create2 as a create. ZooKeeper before 3.8.2 cannot apply it, and may replay the log after a
@@ -34,11 +43,13 @@ pub(super) fn encode_result(result: &OpResult<'_>, writer: &mut Writer<'_>) {
 pub(super) fn restore_create2<'t>(result: &OpResult<'t>, body: &[u8]) -> Option<OpResult<'t>> {
     let OpResult::Multi(results) = result else { return None };
     results.iter().find(|result| matches!(result, OpResult::Created { kind: CreateKind::Create, .. }))?;
-    let MultiRequest { ops } = MultiRequest::decode(&mut Reader::new(body)).ok()?;
-    ops.iter().find(|op| matches!(op, MultiOp::Create2(_)))?;
+    let ops = WriteOp::decode_all(KeeperOp::Multi, body).ok()?;
+    ops.iter().find(|op| matches!(op, WriteOp::Ordinary(MultiOp::Create2(_))))?;
     let mut results = results.clone();
-    for pair in results.iter_mut().zip(&ops) {
-        if let (OpResult::Created { kind, .. }, MultiOp::Create2(_)) = pair {
+    // A recursive delete adds results.
+    let others = results.iter_mut().filter(|result| **result != OpResult::Deleted);
+    for pair in others.zip(ops.iter().filter(|op| !op.is_delete())) {
+        if let (OpResult::Created { kind, .. }, WriteOp::Ordinary(MultiOp::Create2(_))) = pair {
             *kind = CreateKind::Create2;
         }
     }

@@ -7,7 +7,6 @@
 pub mod long;
 pub mod stats;
 
-use ids::Zxid;
 use metrics::{Counter, Metrics};
 use net::buffer::ReplyFrame;
 use proto::jute::Record as _;
@@ -25,11 +24,9 @@ use super::connection::client_link::ClientLink;
 use super::connection::{Conn, op_letters};
 use super::context::Context;
 use super::output::Output;
-use super::pipeline::{Answer, LongReply, RequestContext, Turn};
-use super::read::listing::PendingListing;
-use super::read::multi_read::PendingMultiRead;
+use super::pipeline::{Answer, RequestContext, Turn};
 use super::read::{Reading, TreeView, Unanswered};
-use super::reply::{encode_result, restore_create2};
+use super::reply::{encode_result, keeper_reply, restore_create2};
 use super::sizes::is_long_list;
 use super::watching::watcher;
 use crate::mailbox::messages::{Committed, ReplyTo};
@@ -92,12 +89,14 @@ impl Responder<'_> {
     /// Answers one read from the tree. A long one is only begun.
     pub fn answer_read(&mut self, turn: Turn, body: &[u8], identities: &[Identity]) {
         self.stats.slow.on_read(*turn, body, self.conn.session, self.context, self.now);
+        let extensions = self.conn.extensions();
         let Responder { conn: Conn { id, link, session, is_pinned, .. }, context, watches, metrics, .. } = self;
         let (tree, traffic) = (context.tree.borrow(), &mut metrics.namespaces);
         let view = TreeView { tree: &tree, schemes: &context.settings.schemes, identities };
-        let mut reading = Reading { view, watches, watcher: watcher(*id), session: *session, is_pinned, traffic };
+        let mut reading =
+            Reading { view, watches, watcher: watcher(*id), session: *session, extensions, is_pinned, traffic };
         let (op, zxid) = (turn.op.expect("a read has a known operation"), tree.last_zxid().to_wire());
-        let encoded = encode_reply(&**link, turn.xid, zxid, |frame| reading.answer(op, body, frame));
+        let encoded = encode_reply(&**link, turn.xid, zxid, |frame| reading.answer((op, turn.extension), body, frame));
         drop(tree);
         match encoded {
             Ok(len) => {
@@ -108,14 +107,8 @@ impl Responder<'_> {
                 self.end_turn(turn, zxid, len);
             }
             Err(Unanswered::Refused(code)) => self.reply_code(turn, zxid, code.to_i32()),
-            Err(Unanswered::ManyChildren(path)) => {
-                let listing = PendingListing::new(&mut self.context.tree.borrow_mut(), path, op);
-                self.begin_long_reply(turn, LongReply::Listing(Box::new(listing)));
-            }
-            Err(Unanswered::ManyReads(recorded)) => {
-                let reads = PendingMultiRead::new(body, identities, Zxid::from_wire(zxid), recorded);
-                self.begin_long_reply(turn, LongReply::MultiRead(Box::new(reads)));
-            }
+            Err(Unanswered::ManyChildren(path, kind)) => self.begin_listing(turn, &path, kind, identities),
+            Err(Unanswered::ManyReads(recorded)) => self.begin_multi_read(turn, body, identities, recorded),
         }
     }
 
@@ -138,13 +131,18 @@ impl Responder<'_> {
 
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
-        let restored = self.conn.pipeline.take_multi().and_then(|body| restore_create2(result, &body));
+        let body = self.conn.pipeline.take_multi();
+        let restored = body.as_ref().and_then(|body| restore_create2(result, body));
         let result = restored.as_ref().unwrap_or(result);
         if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
             self.conn.reader.notify();
             self.stats.slow.on_write(*turn, committed, self.context, self.now);
             let (op, zxid) = (turn.op, self.context.zxid());
             match result.header_code() {
+                0 if let (Some(op), Some(body)) = (turn.extension, &body) => match keeper_reply(op, body, result) {
+                    Ok(record) => self.reply(turn, zxid, |frame| frame.writer().raw(&record)),
+                    Err(code) => self.reply_code(turn, zxid, code),
+                },
                 0 => self.reply(turn, zxid, |frame| encode_result(result, &mut frame.writer())),
                 code => self.reply_code(turn, zxid, code),
             }

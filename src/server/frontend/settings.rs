@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use config::{Audit, Auth, Config, Whitelist};
 use ids::Millis;
+use proto::keeper::Extensions;
 use security::auth::schemes;
 use tree::prep::PrepSettings;
 use tree::scheme::Schemes;
@@ -31,6 +32,8 @@ pub struct FrontendSettings {
     pub slow_request_ms: u64,
     /// The audit log settings, or `None` if it is disabled.
     pub audit: Option<Audit>,
+    /// `ringkeeper.keeperExtensions`.
+    pub(crate) extensions: Extensions,
     /// The allowed four-letter commands.
     pub whitelist: Whitelist,
     /// The authentication settings.
@@ -73,6 +76,7 @@ impl FrontendSettings {
             result_buffer_bytes: (local.result_buffer_mib as usize) << 20,
             slow_request_ms: local.slow_request_ms.into(),
             audit: local.audit.clone(),
+            extensions: Extensions::Off,
             whitelist: local.whitelist.clone(),
             auth: local.auth.clone(),
             hash_seed: random::bits(),
@@ -90,7 +94,7 @@ impl FrontendSettings {
     pub fn reloaded(&self, config: Config) -> FrontendSettings {
         let new = FrontendSettings::new(config, self.layout.clone(), &self.snapshot_dir, &self.log_dir, self.started);
         // Keep the seed, because existing watches are indexed with it.
-        FrontendSettings { hash_seed: self.hash_seed, ..new }
+        FrontendSettings { hash_seed: self.hash_seed, extensions: self.extensions, ..new }
     }
 
     /// Returns the settings for preparing transactions.
@@ -106,6 +110,7 @@ impl FrontendSettings {
             // Determined later, when it is needed.
             spares_java: false,
             data_limit_bytes: None,
+            request_len_max: self.frame_len_max_bytes,
         }
     }
 

@@ -20,7 +20,6 @@ use tree::watch_fire::{EventKind, Notification};
 use super::connection::table::ConnTable;
 use super::connection::{Conn, Notifications};
 use super::output::{Output, UNSENT_NOTIFICATIONS_MAX_BYTES};
-use super::pipeline::LongReply;
 use crate::mailbox::messages::ConnId;
 
 /// Represents the null path, using a path that no node can have. ZooKeeper stores watches on null, which never fire. A
@@ -71,7 +70,7 @@ pub fn watched<'r>(path: &'r Option<Cow<'_, str>>) -> &'r str {
     path.as_deref().unwrap_or(NULL_PATH)
 }
 
-/// Appends a notification to a connection's outbox, or holds it until the listing in progress ends. Returns its length,
+/// Appends a notification to a connection's outbox, or holds it until the long reply in progress ends. Returns its length,
 /// or `None` if the client may not read the node.
 pub fn send_notification(
     conn: &mut Conn,
@@ -83,9 +82,9 @@ pub fn send_notification(
         return None;
     }
     conn.stats.sent += 1;
-    let is_listing = matches!(conn.pipeline.long_reply(), Some(LongReply::Listing(_)));
+    let is_held = conn.pipeline.long_reply().is_some();
     let Notifications { held, unsent_bytes, .. } = &mut conn.notifications;
-    let len = if is_listing {
+    let len = if is_held {
         let mut body = Vec::new();
         encode_event(&mut Writer::new(&mut body), zxid.to_wire(), notification.kind, notification.path);
         Writer::new(held).buffer(Some(&body));
@@ -93,14 +92,15 @@ pub fn send_notification(
     } else {
         put_event(&mut conn.link.outbox(), zxid.to_wire(), notification.kind, notification.path)
     };
-    *unsent_bytes += len;
+    *unsent_bytes = (*unsent_bytes + len).max(held.len());
     // Account for the bytes that a flush task has sent meanwhile.
-    if *unsent_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES && !is_listing {
+    if *unsent_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES && !is_held {
         *unsent_bytes = conn.link.pending_bytes().min(*unsent_bytes);
     }
     if *unsent_bytes > UNSENT_NOTIFICATIONS_MAX_BYTES {
         let bytes = std::mem::take(unsent_bytes);
         tracing::warn!(peer = %conn.peer(), session = %conn.session, bytes, "disconnecting a client that does not read its notifications; it can restore its watches when it reconnects");
+        conn.notifications.held = Vec::new();
         conn.link.close();
     }
     Some(len)

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_channel::oneshot;
 use ids::{SessionId, Xid, Zxid};
+use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use proto::record::{ControlCaller, ControlEnvelope, ControlReply, ControlRequest};
 use runtime::work;
@@ -133,6 +134,8 @@ pub struct Write {
     pub cxid: Xid,
     /// The operation.
     pub op: OpCode,
+    /// Set if the body is one of ClickHouse Keeper's writes. `op` is then a multi.
+    pub extension: Option<KeeperOp>,
     /// The request body, copied out of the receive buffer. Small values in the resulting transaction share its memory.
     pub body: Bytes,
     /// The connection's identities when the request was received.

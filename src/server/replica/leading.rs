@@ -6,6 +6,8 @@
 //! Invariant: only the owner of an open session writes. Every forwarded write produces a transaction, even if it is
 //! rejected, because the learner has no other way to get the result.
 
+mod sliced;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -13,6 +15,7 @@ use codec::quorum::ForwardedRequest;
 use ids::{Millis, SessionId, Xid, Zxid};
 use metrics::{Counter, Latency, Metrics};
 use proto::error::DecodeError;
+use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use proto::record as wire;
 use proto::record::ReconfigRequest;
@@ -33,6 +36,7 @@ use super::frontends::Frontends;
 use super::member::Member;
 use super::sessions::{Owner, Sessions};
 use crate::mailbox::messages::{Committed, ReplyTo, ToFrontend, ToReplica, Write};
+use sliced::SlicedWrite;
 
 /// The units of work for closing a session without ephemerals, most of it for the log message.
 const CLOSE_UNITS: u64 = 4;
@@ -43,6 +47,8 @@ const JAVA_WARNING_INTERVAL_MS: i64 = 60_000;
 /// The state of a server that orders writes.
 pub struct Sequencer {
     prep: Prep,
+    /// The write that is partly prepared. Nothing else is ordered until it is complete.
+    unfinished: Option<Box<SlicedWrite>>,
     settings: PrepSettings,
     tracker: SessionTracker,
     /// Sessions that are marked as closing, but whose close is not logged yet. Bounded by the number of sessions.
@@ -56,11 +62,24 @@ impl Sequencer {
     pub fn new(db: &Database, tick_ms: i64, now: Millis) -> Sequencer {
         let (mut tracker, settings) = (SessionTracker::new(tick_ms), db.settings().clone());
         db.tree().borrow().sessions().for_each(|(session, timeout_ms)| tracker.track(session, timeout_ms, now));
-        Sequencer { prep: Prep::new(), settings, tracker, expired: VecDeque::new(), java_warning_at: None }
+        Sequencer {
+            prep: Prep::new(),
+            unfinished: None,
+            settings,
+            tracker,
+            expired: VecDeque::new(),
+            java_warning_at: None,
+        }
     }
 
     pub fn tracker(&self) -> &SessionTracker {
         &self.tracker
+    }
+
+    /// Whether a write is partly prepared, so that all others must wait.
+    #[inline]
+    pub fn is_preparing(&self) -> bool {
+        self.unfinished.is_some()
     }
 
     /// Whether expired sessions wait to be closed.
@@ -111,11 +130,14 @@ impl Leading<'_> {
     /// Handles a write, a close or a closed connection of a client of this server.
     pub fn handle(&mut self, message: &ToReplica) {
         match *message {
-            ToReplica::Write(Write { reply_to, session, cxid, op, ref body, ref identities, .. }) => {
+            ToReplica::Write(Write { reply_to, session, cxid, op, extension, ref body, ref identities, .. }) => {
                 let source = RequestSource { reply_to: Some(reply_to), session, cxid, identities, frame: Some(body) };
-                if self.admit(reply_to, session)
-                    && let Err(code) = self.order_write(op, body, &source)
-                {
+                if !self.admit(reply_to, session) {
+                    return;
+                }
+                if let Some(op) = extension {
+                    self.order_extension(op, body, &source);
+                } else if let Err(code) = self.order_write(op, body, &source) {
                     self.frontends.refuse(reply_to, code);
                 }
             }
@@ -143,13 +165,26 @@ impl Leading<'_> {
         let ForwardedRequest { session, cxid, ref body, .. } = *request;
         let identities = request.identities.as_deref().unwrap_or_default();
         let source = RequestSource { reply_to: None, session, cxid, identities, frame: Some(body) };
-        if let Err(code) = self.order_forwarded(link, OpCode::from_wire(request.opcode), body, &source) {
+        if let Err(code) = self.order_forwarded(link, request.opcode, body, &source) {
             self.order(&Request::Refused(code), &source);
         }
     }
 
     /// Turns a request into the next transaction.
     pub fn order(&mut self, request: &Request<'_>, source: &RequestSource<'_>) {
+        let is_ordered = self.order_slice(request, source, self.now.wall, &mut 0);
+        assert!(is_ordered, "only a recursive delete takes steps");
+    }
+
+    /// Returns false if `steps` were not enough to finish the transaction. `time` becomes its timestamp.
+    fn order_slice(
+        &mut self,
+        request: &Request<'_>,
+        source: &RequestSource<'_>,
+        time: Millis,
+        steps: &mut usize,
+    ) -> bool {
+        assert!(!self.sequencer.is_preparing(), "no transaction overtakes a partly prepared one");
         self.protect_java_members(request);
         let &RequestSource { reply_to, session, cxid, identities, frame } = source;
         // A standalone server has no epochs. As in ZooKeeper, the counter overflows into the high half.
@@ -162,13 +197,14 @@ impl Leading<'_> {
         // An admitted session that is not tracked here is local to some server.
         let is_local = self.sessions.locals().are_enabled() && self.state(session) == SessionState::Unknown;
         let standing = if is_local { SessionState::Local } else { SessionState::Open };
-        let (Sequencer { prep, settings, .. }, time) = (&mut *self.sequencer, self.now.wall.to_i64());
+        let (Sequencer { prep, settings, .. }, time) = (&mut *self.sequencer, time.to_i64());
         settings.data_limit_bytes = self.db.data_limit_bytes();
         let context = PrepContext { session, standing, cxid, zxid, time, identities, frame, settings };
         let (closing, touched) = (matches!(request, Request::CloseSession).then(runtime::now), prep.touched());
-        let mut txn = prep.prepare(&self.db.tree().borrow(), &context, request);
-        self.metrics.count(Counter::PrepQueued, 1);
+        let txn = prep.prepare_slice(&self.db.tree().borrow(), &context, request, steps);
         self.metrics.count(Counter::ChangesQueued, prep.touched() - touched);
+        let Some(mut txn) = txn else { return false };
+        self.metrics.count(Counter::PrepQueued, 1);
         if let Some(began) = closing {
             self.metrics.time(Latency::ClosePrep, runtime::since(began));
         }
@@ -185,6 +221,7 @@ impl Leading<'_> {
             self.db.on_logged(self.db.log().append(&mut txn));
         }
         self.db.push(Committed::new(txn, prep.hashes(), reply_to, self.now.instant));
+        true
     }
 
     /// Returns whether a write is rejected, and sends the client an error if so.
@@ -250,7 +287,7 @@ impl Leading<'_> {
     /// Closes one slice of the expired sessions.
     pub fn close_expired(&mut self) {
         let slice = Slice::begin();
-        while self.sequencer.has_expired() && self.has_room() && !slice.is_used_up() {
+        while self.sequencer.has_expired() && self.may_order() && !slice.is_used_up() {
             let session = self.sequencer.expired.pop_front().expect("there is one");
             tracing::info!(%session, "session expired; closing it");
             work::charge(CLOSE_UNITS);
@@ -259,7 +296,7 @@ impl Leading<'_> {
     }
 
     pub fn delete_container(&mut self, path: &str, sweep: &ReaperSweep) {
-        if self.has_room() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
+        if self.may_order() && sweep.is_still_due(&self.db.tree().borrow(), &self.sequencer.prep, path) {
             self.order(&Request::DeleteContainer { path }, &RequestSource::by_server(SessionId::NONE));
         }
     }
@@ -279,12 +316,12 @@ impl Leading<'_> {
     fn order_forwarded(
         &mut self,
         link: LinkId,
-        op: Option<OpCode>,
-        body: &[u8],
+        opcode: i32,
+        body: &Bytes,
         source: &RequestSource<'_>,
     ) -> Result<(), Code> {
         let (session, me) = (source.session, self.member().me());
-        match op {
+        match OpCode::from_wire(opcode) {
             Some(OpCode::Sync) => self.member().input(|peer, _, out| peer.on_sync(link, out)),
             Some(OpCode::CreateSession) => {
                 let timeout_ms = i32::from_be_bytes(*body.first_chunk().ok_or(Code::MarshallingError)?);
@@ -302,7 +339,12 @@ impl Leading<'_> {
                     // The learner's next ping reports this too, but the session might expire before then.
                     self.touch(session);
                 }
-                self.order_write(op.filter(|op| op.is_write()).ok_or(Code::Unimplemented)?, body, source)?;
+                match KeeperOp::forwarded(opcode) {
+                    Some(op) => self.order_extension(op, body, source),
+                    None => {
+                        self.order_write(op.filter(|op| op.is_write()).ok_or(Code::Unimplemented)?, body, source)?
+                    }
+                }
             }
         }
         Ok(())
@@ -356,6 +398,10 @@ impl Leading<'_> {
     }
 
     /// Whether the server may order a write of its own now. If not, it can retry later.
+    fn may_order(&self) -> bool {
+        self.has_room() && !self.sequencer.is_preparing()
+    }
+
     fn has_room(&self) -> bool {
         !self.is_paused && self.db.has_room()
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use codec::quorum::{ForwardedRequest, PeerPacket};
 use ids::{SessionId, Xid};
+use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use tree::acl::Identity;
 
@@ -36,8 +37,17 @@ impl Learning<'_> {
             {
                 self.clients.frontends.reject_former_owner(reply_to);
             }
+            // ZooKeeper would never answer. The eviction keeps the connection's later writes from overtaking this one.
+            ToReplica::Write(write) if write.extension.is_some() && self.member.leader_lacks_extensions() => {
+                self.clients.sessions.evict(write.session);
+                self.clients.frontends.drop_request(write.reply_to);
+            }
             ToReplica::Write(write) => {
-                self.send(write.session, write.cxid, write.op, write.body.clone(), Some(Arc::clone(&write.identities)));
+                let (session, cxid, body) = (write.session, write.cxid, write.body.clone());
+                let opcode = write.extension.map_or(write.op.to_wire(), KeeperOp::to_wire);
+                let request =
+                    ForwardedRequest { session, cxid, opcode, body, identities: Some(Arc::clone(&write.identities)) };
+                self.member.send_to_leader(&PeerPacket::Request(request));
                 self.await_result(write.session, ForwardedOp::Write(write));
             }
             ToReplica::Close { reply_to, session, cxid } => {

@@ -21,6 +21,7 @@ use data_dir::snapshot::config_in_tree;
 use ids::{Millis, SessionId, Sid, Zxid};
 use process::shared::Shared;
 use process::signals::Stop;
+use proto::quorum::payload::Capabilities;
 use runtime::clock::Now;
 use runtime::notify::Notify;
 use status::roles::{LearnerStatus, MemberState};
@@ -236,6 +237,11 @@ impl Member {
     /// Returns the link to the leader, if this member is in sync with one.
     pub(super) fn leader_link(&self) -> Option<LinkId> {
         if let ServingState::Learning { link, .. } = self.standing { Some(link) } else { None }
+    }
+
+    /// Whether this member follows a leader that cannot prepare ClickHouse Keeper's writes.
+    pub(super) fn leader_lacks_extensions(&self) -> bool {
+        self.leader_link().is_some_and(|link| !self.connections.supports(link, Capabilities::PREPARES_KEEPER_WRITES))
     }
 
     pub(super) fn send_to_leader(&mut self, packet: &PeerPacket) {

@@ -299,6 +299,9 @@ impl Requests<'_> {
 }
 
 fn makes_ephemeral(write: &Write) -> bool {
+    if let Some(op) = write.extension {
+        return codec::request::with_keeper_write(op, &write.body, |request| request.makes_ephemeral());
+    }
     let may_create = matches!(write.op, OpCode::Create | OpCode::Create2 | OpCode::Multi);
     may_create && with_decoded(write.op, &write.body, |request, _| request.makes_ephemeral()).unwrap_or(false)
 }

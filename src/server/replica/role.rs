@@ -68,10 +68,16 @@ impl Role {
         }
     }
 
-    /// Whether client requests must be held, for room in the log or for a new leader.
+    /// Whether a write is partly prepared.
+    #[inline]
+    pub fn is_preparing(&self) -> bool {
+        self.sequencer().is_some_and(Sequencer::is_preparing)
+    }
+
+    /// Whether client requests must be held: for a new leader, for an earlier write, or for room in the log.
     #[inline]
     pub fn must_hold(&self, db: &Database) -> bool {
-        self.is_paused() || (self.leads() && db.lacks_room())
+        self.is_paused() || self.is_preparing() || (self.leads() && db.lacks_room())
     }
 
     /// Called when the tree has the transactions up to `upto`.

@@ -79,7 +79,7 @@ fn a_session_is_resumed_only_after_the_writes_of_its_previous_connection() {
         let delete = || {
             let (body, identities) = (bytes::Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0"), Arc::from([]));
             let (cxid, op, received) = (Xid::new(1), OpCode::Delete, now.instant);
-            ToReplica::Write(Write { reply_to, session, cxid, op, body, identities, received })
+            ToReplica::Write(Write { reply_to, session, cxid, op, extension: None, body, identities, received })
         };
         replica.handle(ToReplica::Open { reply_to, timeout_ms, seen }, now);
         commit(&mut replica);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use config::Audit;
 use ids::SessionId;
+use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
 use proto::record as wire;
 use security::audit::{AuditBatch, AuditEvent, AuditOutcome, OWN_USER};
@@ -30,6 +31,7 @@ struct PendingWrite {
     identities: Arc<[Identity]>,
     ip: String,
     op: OpCode,
+    extension: Option<KeeperOp>,
     body: Bytes,
 }
 
@@ -60,7 +62,8 @@ impl Auditor {
     /// Remembers a write that is forwarded to the replica.
     pub(crate) fn remember(&mut self, write: &Write, ip: IpAddr) {
         let (identities, ip, body) = (Arc::clone(&write.identities), java_address(ip), write.body.clone());
-        let pending = PendingWrite { session: write.session, identities, ip, op: write.op, body };
+        let pending =
+            PendingWrite { session: write.session, identities, ip, op: write.op, extension: write.extension, body };
         self.pending.insert((write.reply_to.origin.conn, write.reply_to.request_id), pending);
     }
 
@@ -131,8 +134,10 @@ type AuditFields = (&'static str, Option<String>, Option<&'static str>, Option<S
 fn audit_fields(request: &Request<'_>) -> Option<AuditFields> {
     let text = |path: Option<&str>| path.map(str::to_owned);
     Some(match request {
-        Request::Create(create) => ("create", text(create.path), Some(node_type(create.kind, create.flags)), None),
-        Request::Delete { path, .. } => ("delete", text(*path), None, None),
+        Request::Create(create) | Request::CreateIfNotExists(create) => {
+            ("create", text(create.path), Some(node_type(create.kind, create.flags)), None)
+        }
+        Request::Delete { path, .. } | Request::RemoveRecursive { path, .. } => ("delete", text(*path), None, None),
         Request::SetData { path, .. } => ("setData", text(*path), None, None),
         Request::SetAcl { path, acl, .. } => {
             let entry = |entry: &tree::acl::AclEntry<'_>| {
@@ -156,32 +161,40 @@ pub(crate) fn user_names(identities: &[Identity], settings: &Audit, schemes: &tr
 impl PendingWrite {
     /// Calls `emit` for each audit event of a finished request. `txn` is `None` if the request produced no transaction.
     fn emit_events(&self, txn: Option<(&Txn, &OpResult<'_>)>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
-        let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body) else { return };
-        let request = codec::request::to_tree(&decoded);
-        let reconfig = || Some(("reconfig", None, None, None));
-        let fields = match (&request, self.op) {
-            (Some(request), _) => audit_fields(request),
-            (None, OpCode::Reconfig) => reconfig(),
-            (None, _) => None,
-        };
-        let Some(fields) = fields else { return };
-        let done = txn.filter(|(_, result)| is_success(result));
-        match (done, &request) {
-            (None, _) => emit(fields, AuditOutcome::Failure),
-            (Some((txn, _)), Some(Request::Multi(parts))) => {
-                let TxnOp::Multi(ops) = &txn.op else { return };
-                for (op, part) in ops.iter().zip(parts) {
-                    let Some((operation, _, node_type, _)) = audit_fields(part) else { continue };
-                    // ZooKeeper leaves these out.
-                    if operation != "setAcl" {
-                        emit((operation, op.path().map(str::to_owned), node_type, None), AuditOutcome::Success);
+        let done = txn.filter(|(_, result)| is_success(result)).map(|(txn, _)| &txn.op);
+        if let Some(op) = self.extension {
+            codec::request::with_keeper_write(op, &self.body, |request| match request {
+                Request::Multi(parts) if op != KeeperOp::Multi && done.is_none() => emit_request(&parts[0], None, emit),
+                request => emit_request(request, done, emit),
+            });
+        } else if let Some(Ok(decoded)) = wire::Request::decode(self.op, &self.body)
+            && let Some(request) = codec::request::to_tree(&decoded)
+        {
+            emit_request(&request, done, emit);
+        }
+    }
+}
+
+/// Calls `emit` for each audit event of a request. `done` is `None` if it has failed.
+fn emit_request(request: &Request<'_>, done: Option<&TxnOp>, emit: &mut dyn FnMut(AuditFields, AuditOutcome)) {
+    let Some((operation, path, node_type, acl)) = audit_fields(request) else { return };
+    match (done, request) {
+        (None, _) => emit((operation, path, node_type, acl), AuditOutcome::Failure),
+        (Some(TxnOp::Check { .. }), _) => {}
+        (Some(TxnOp::Multi(ops)), Request::Multi(parts)) => {
+            // Apart from deletes, there is one operation for each part.
+            let mut others = parts.iter().filter(|part| !matches!(part, Request::Delete { .. }));
+            for op in ops {
+                match op {
+                    TxnOp::Delete { path } => {
+                        emit(("delete", Some(path.to_string()), None, None), AuditOutcome::Success)
                     }
+                    _ => others.next().into_iter().for_each(|part| emit_request(part, Some(op), emit)),
                 }
             }
-            (Some((txn, _)), _) => {
-                let (operation, path, node_type, acl) = fields;
-                emit((operation, txn.op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success);
-            }
+        }
+        (Some(op), _) => {
+            emit((operation, op.path().map(str::to_owned).or(path), node_type, acl), AuditOutcome::Success)
         }
     }
 }

@@ -17,6 +17,7 @@ use std::time::Instant;
 use ids::SessionId;
 use metrics::{Counter, Metrics};
 use net::buffer::ReceiveBuffer;
+use proto::keeper::Extensions;
 use proto::opcode::OpCode;
 use runtime::clock::Now;
 
@@ -174,9 +175,11 @@ impl Backpressure {
     ) -> Option<PauseCause> {
         let next_op = || {
             let frame = inbox.upcoming(context.settings.frame_len_max_bytes).next()?;
-            OpCode::from_wire(i32::from_be_bytes(*frame.get(4..)?.first_chunk()?))
+            conn.extensions().interpret(i32::from_be_bytes(*frame.get(4..)?.first_chunk()?)).0
         };
-        let may_start = conn.pipeline.may_start(|| next_op().is_some_and(OpCode::is_write));
+        // With the extensions, a long reply may be streamed, and must then be the last unanswered one.
+        let may_start =
+            conn.pipeline.may_start(|| conn.extensions() != Extensions::Off || next_op().is_some_and(OpCode::is_write));
         if !may_start || conn.link.pending_bytes() > OUTBOX_HIGH_BYTES {
             Some(PauseCause::OwnBacklog)
         } else if context.is_suspended && conn.phase == Phase::Serving {

@@ -22,7 +22,6 @@ use runtime::clock::Now;
 use super::Conn;
 use super::table::ConnTable;
 use crate::frontend::context::Context;
-use crate::frontend::pipeline::LongReply;
 
 /// The memory that a connection may always use: enough for requests and replies of ordinary size.
 const LIGHT_BYTES: usize = 4 * BLOCK_BYTES;
@@ -241,10 +240,7 @@ fn weight_of(conn: &mut Conn) -> usize {
     if conn.link.is_closed() {
         return 0;
     }
-    let long = conn.pipeline.long_reply().map_or(0, |reply| match reply {
-        LongReply::Listing(listing) => listing.held_bytes() + conn.notifications.unsent_bytes,
-        LongReply::MultiRead(pending) => pending.held_bytes(),
-    });
+    let long = conn.pipeline.long_reply().map_or(0, |reply| reply.held_bytes() + conn.notifications.held.len());
     let rewatch = conn.rewatch.as_ref().map_or(0, |pending| pending.held_bytes())
         + conn.replay.as_ref().map_or(0, |replay| replay.held_bytes());
     conn.memory.received_bytes + conn.pipeline.backlog().held_bytes + conn.link.outbox().held_bytes() + long + rewatch

@@ -1,10 +1,13 @@
 //! Compares a pipeline with a sequential model: a list of requests, whose replies are its longest prefix that is ready.
 
-use ids::Zxid;
 use proptest::prelude::*;
 use proptest::sample::Index;
+use proto::keeper::Extensions;
+use tree::read_view::ReadView;
 
 use super::*;
+use crate::frontend::read::ReadPoint;
+use crate::frontend::read::multi_read::PendingMultiRead;
 
 /// The state of a request in the model. Its xid is its position, counted from 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +44,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 fn request(xid: usize, op: Option<OpCode>) -> RequestContext {
-    RequestContext { xid: xid as i32, op, received: Instant::now() }
+    RequestContext { xid: xid as i32, op, extension: None, received: Instant::now() }
 }
 
 struct Pair {
@@ -122,7 +125,8 @@ impl Pair {
     fn answer_ready(&mut self) {
         while let Some((turn, answer)) = self.pipeline.next() {
             if let Answer::Read { is_long: true, .. } = answer {
-                let reply = Box::new(PendingMultiRead::new(&[], &[], Zxid::ZERO, 0));
+                let point = ReadPoint { view: ReadView::CURRENT, zxid: 0, identities: Arc::default() };
+                let reply = Box::new(PendingMultiRead::new(&[], Extensions::Off, point, 0, None));
                 self.pipeline.interrupt(turn, LongReply::MultiRead(reply));
             } else {
                 self.reply(Some(turn));

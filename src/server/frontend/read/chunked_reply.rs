@@ -66,9 +66,25 @@ impl ChunkedReply {
     }
 
     /// Appends all chunks to `frame`.
-    pub fn append_to(mut self, frame: &mut ReplyFrame<'_>) {
+    pub fn append_to(self, frame: &mut ReplyFrame<'_>) {
+        self.into_chunks().for_each(|chunk| frame.shared_raw(&chunk));
+    }
+
+    pub(crate) fn append(&mut self, other: ChunkedReply) {
+        other.into_chunks().for_each(|chunk| self.shared_raw(&chunk));
+    }
+
+    pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = Bytes> {
         self.close();
-        self.closed.iter().for_each(|piece| frame.shared_raw(piece));
+        self.closed.into_iter()
+    }
+
+    fn shared_raw(&mut self, bytes: &Bytes) {
+        if bytes.len() < SHARED_MIN_BYTES {
+            return self.writer().raw(bytes);
+        }
+        self.close();
+        self.push(bytes.clone());
     }
 }
 
@@ -79,10 +95,6 @@ impl Sink for ChunkedReply {
 
     fn shared_buffer(&mut self, bytes: &Bytes) {
         self.writer().count(Some(bytes.len()));
-        if bytes.len() < SHARED_MIN_BYTES {
-            return self.writer().raw(bytes);
-        }
-        self.close();
-        self.push(bytes.clone());
+        self.shared_raw(bytes);
     }
 }

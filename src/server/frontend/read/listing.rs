@@ -1,18 +1,17 @@
-//! Listings: getChildren replies for nodes with very many children, which are written in slices.
-//!
-//! Invariant: the reply has the children, Stat and zxid from the time when the request reached the head of its pipeline.
-//! The connection's notifications are held until the listing ends, because they must not overtake a reply with older
-//! data.
+//! Lists a node's children in slices: if there are very many, if they are filtered, or if the list is of an earlier state.
 
 use metrics::namespaces::Namespaces;
-use proto::jute::Record as _;
-use proto::opcode::OpCode;
-use proto::record::Stat as WireStat;
+use proto::keeper::{ListFilter, ReadKind};
 use runtime::work;
+use tree::acl::perms;
+use tree::code::Code;
 use tree::listing::ListingId;
 use tree::node_ref::NodeRef;
+use tree::scheme::Schemes;
+use tree::stat::Stat;
 use tree::tree::Tree;
 
+use super::ReadPoint;
 use super::chunked_reply::{ChunkedReply, Sink as _};
 
 /// Lists with at least this many children are written in slices. Shorter ones take a few tens of microseconds.
@@ -20,64 +19,95 @@ const CHILDREN_MIN: usize = 1024;
 /// Names written before other tasks get to run: about 100 us if every name is a cache miss.
 const SLICE_NAMES: usize = 512;
 
-/// Returns whether a node's children are listed in slices.
-pub(super) fn is_long(node: &NodeRef<'_>) -> bool {
-    node.child_count() >= work::slice_len(CHILDREN_MIN)
+/// Returns whether a read of `node` is a list that takes slices.
+pub(super) fn is_long(node: &NodeRef<'_>, kind: ReadKind) -> bool {
+    kind.filter().is_some_and(|filter| filter != ListFilter::All || node.child_count() >= work::slice_len(CHILDREN_MIN))
 }
 
 /// A listing in progress.
 #[derive(Debug)]
 pub struct PendingListing {
-    id: ListingId,
-    /// The count and the names written so far.
-    encoded: ChunkedReply,
+    pub(super) point: ReadPoint,
     path: Box<str>,
-    /// The sum of the lengths of the names written so far.
-    names_len: usize,
-    /// For getChildren2.
-    stat: Option<WireStat>,
-    zxid: i64,
+    stat: Option<Stat>,
+    filter: ListFilter,
+    /// The tree's listing of the children that existed when this one began, until it ends.
+    current: Option<ListingId>,
+    /// Names that are yet to be looked up in the read view. `None` if exactly the current children belong to the list.
+    candidates: Option<Vec<Box<str>>>,
+    names: ChunkedReply,
+    count: usize,
 }
 
 impl PendingListing {
-    /// Begins listing a node that exists.
-    pub(crate) fn new(tree: &mut Tree, path: Box<str>, op: OpCode) -> PendingListing {
-        let stat = tree.get(&path).filter(|_| op == OpCode::GetChildren2).map(|node| codec::reply::stat(&node.stat()));
-        let (id, count) = tree.listing_begin(&path).expect("the node was just found");
-        let mut encoded = ChunkedReply::default();
-        encoded.writer().count(Some(count));
-        PendingListing { id, encoded, path, names_len: 0, stat, zxid: tree.last_zxid().to_wire() }
-    }
-
-    /// Returns the tree's handle for the listing.
-    pub fn id(&self) -> ListingId {
-        self.id
+    /// Begins listing a node that exists at `point`.
+    pub(crate) fn new(tree: &mut Tree, path: &str, kind: ReadKind, point: ReadPoint) -> PendingListing {
+        let node = tree.get_in(point.view, path).expect("the node was just found");
+        let (stat, filter) = ((kind != ReadKind::Children).then_some(node.stat), kind.filter().expect("it is a list"));
+        let candidates = match node.unchanged {
+            Some(_) => (filter != ListFilter::All).then(Vec::new),
+            None => Some(tree.deleted_children(point.view, path).collect()),
+        };
+        let (current, names) = (tree.listing_begin(path).map(|(id, _)| id), ChunkedReply::default());
+        PendingListing { point, path: path.into(), stat, filter, current, candidates, names, count: 0 }
     }
 
     /// Returns the memory used so far, in bytes.
     pub fn held_bytes(&self) -> usize {
-        self.encoded.held_bytes()
+        self.names.held_bytes()
     }
 
     /// Returns the path of the parent, and the bytes written so far.
     pub(crate) fn path_and_len(&self) -> (&str, usize) {
-        (&self.path, self.encoded.len_bytes())
+        (&self.path, size_of::<i32>() + self.names.len_bytes())
     }
 
-    /// Writes one slice. Returns false if the list is complete.
-    pub(crate) fn step(&mut self, tree: &mut Tree) -> bool {
-        let has_more = tree.listing_step(self.id, work::slice_len(SLICE_NAMES), |name| {
-            self.names_len += name.len();
-            self.encoded.writer().string(Some(name));
-        });
-        self.encoded.end_slice();
-        has_more
+    /// Writes one slice. Returns false if the list is complete, and NOAUTH if the filter meets a child that may not be read.
+    pub(crate) fn step(&mut self, tree: &mut Tree, schemes: &Schemes) -> Result<bool, Code> {
+        let slice_len = work::slice_len(SLICE_NAMES);
+        let found = |name: &str| match &mut self.candidates {
+            Some(candidates) => candidates.push(name.into()),
+            None => {
+                self.names.writer().string(Some(name));
+                self.count += 1;
+            }
+        };
+        self.current = self.current.filter(|id| tree.listing_step(*id, slice_len, found));
+        for _ in 0..slice_len {
+            let Some(name) = self.candidates.as_mut().and_then(Vec::pop) else { break };
+            if self.includes(&name, tree, schemes)? {
+                self.names.writer().string(Some(&name));
+                self.count += 1;
+            }
+        }
+        self.names.end_slice();
+        Ok(self.current.is_some() || self.candidates.as_ref().is_some_and(|left| !left.is_empty()))
     }
 
-    /// Returns the zxid and the record of the reply.
-    pub(crate) fn finish(mut self, traffic: &mut Namespaces) -> (i64, ChunkedReply) {
-        traffic.read(&self.path, self.names_len);
-        self.stat.iter().for_each(|stat| stat.encode(&mut self.encoded.writer()));
-        (self.zxid, self.encoded)
+    /// Returns the record of the reply.
+    pub(crate) fn finish(self, traffic: Option<&mut Namespaces>) -> ChunkedReply {
+        if let Some(traffic) = traffic {
+            traffic.read(&self.path, self.names.len_bytes() - self.count * size_of::<i32>());
+        }
+        let mut record = ChunkedReply::default();
+        record.writer().count(Some(self.count));
+        record.append(self.names);
+        self.stat.iter().for_each(|stat| codec::reply::encode_stat(stat, &mut record.writer()));
+        record
+    }
+
+    pub(super) fn cancel(&self, tree: &mut Tree) {
+        self.current.into_iter().for_each(|id| tree.listing_cancel(id));
+    }
+
+    fn includes(&self, name: &str, tree: &Tree, schemes: &Schemes) -> Result<bool, Code> {
+        let path = [self.path.trim_end_matches('/'), "/", name].concat();
+        let Some(child) = tree.get_in(self.point.view, &path) else { return Ok(false) };
+        match self.filter {
+            ListFilter::All => Ok(true),
+            _ if !schemes.allow(child.acl, perms::READ, &self.point.identities) => Err(Code::NoAuth),
+            ListFilter::Persistent => Ok(child.stat.ephemeral_owner == 0),
+            ListFilter::Ephemeral => Ok(child.stat.ephemeral_owner != 0),
+        }
     }
 }

@@ -1,43 +1,40 @@
-//! multiRead: many reads in one request. A long one is written in slices, so that other requests need not wait.
+//! multiRead: many reads in one request. Most fit in one slice and are answered immediately. A longer one stays at the head of
+//! its pipeline, and advances one slice at a time.
 //!
-//! Most fit in one slice and are answered immediately. A longer one stays at the head of its
-//! pipeline and advances one slice at a time. If a transaction was applied meanwhile, all nodes are checked again before
-//! the reply is sent.
+//! ClickHouse reads any amount of data with one request. If its reply is too long to buffer, the first pass only measures it,
+//! because a frame starts with its length. A second pass then *streams* it, as fast as the client reads.
 //!
-//! Invariant: the reply reflects the tree at the time when it completes. If a node has changed since it was read, the
-//! request restarts, and the last attempt runs without interruption. Notifications therefore need not wait for it.
-//!
-//! A connection has at most one. Its size is limited by [`ANSWER_MAX_BYTES`] and by a fraction of the connection memory
-//! limit.
-
-use std::sync::Arc;
+//! Invariant: all slices of both passes read the same state of the tree.
 
 use bytes::Bytes;
-use ids::Zxid;
 use metrics::namespaces::Namespaces;
 use net::buffer::ReplyFrame;
 use proto::jute::{Reader, Record as _};
-use proto::opcode::OpCode;
-use proto::record::{ErrorResponse, MultiHeader, MultiReadOp, encode_multi_end};
+use proto::keeper::{Extensions, ReadKind, ReadOp};
+use proto::record::{ReplyHeader, encode_multi_end};
 use runtime::work::slice_len;
-use tree::acl::Identity;
+use tree::acl::perms;
 use tree::code::Code;
-use tree::node_ref::NodeRef;
+use tree::read_view::ReadView;
 use tree::scheme::Schemes;
 use tree::tree::Tree;
 
 use super::chunked_reply::{ChunkedReply, Sink};
-use super::{TreeView, Unanswered, put_data, put_names};
+use super::listing::{self, PendingListing};
+use super::{ReadPoint, TreeView, Unanswered, put_data, put_names};
 
-/// Replies larger than this are rejected. A 1 MiB request could otherwise ask for gigabytes.
-const ANSWER_MAX_BYTES: usize = 64 << 20;
+/// A longer reply is rejected unless it can be streamed. A 1 MiB request could otherwise use gigabytes.
+const BUFFERED_MAX_BYTES: usize = 64 << 20;
+/// A reply that can be streamed is buffered only up to this many full slices.
+const BUFFERED_SLICES_MAX: usize = 64;
+/// The longest frame that the protocol can express.
+const FRAME_LEN_MAX: usize = i32::MAX as usize;
+/// The most slices of the first pass. Filtered lists can take any number of them without lengthening the reply.
+const SLICES_MAX: usize = 1 << 18;
 
 /// Maximum reads and reply bytes per slice: about 100 us of work.
 const SLICE_READS: usize = 256;
 const SLICE_BYTES: usize = 256 * 1024;
-
-/// Maximum number of attempts. An attempt fails if a node that it read has changed.
-const ATTEMPTS_MAX: u32 = 3;
 
 /// The assumed size of a child's name in a reply, in bytes.
 const NAME_BYTES: usize = 32;
@@ -46,166 +43,218 @@ const NAME_BYTES: usize = 32;
 pub(super) fn is_long(tree: &Tree, body: &[u8]) -> bool {
     let (mut reader, mut reply_bytes) = (Reader::new(body), 0);
     for _ in 0..slice_len(SLICE_READS) {
-        let Ok(Some(op)) = MultiReadOp::next(&mut reader) else { return false };
-        if reply_bytes >= SLICE_BYTES {
+        let Ok(Some(op)) = ReadOp::next(&mut reader, Extensions::Reads) else { return false };
+        let node = tree.get(&op.path);
+        if reply_bytes >= SLICE_BYTES || node.is_some_and(|node| listing::is_long(&node, op.kind)) {
             break;
         }
-        reply_bytes += tree.get(path(&op)).map_or(0, |node| match op {
-            MultiReadOp::GetData(_) => node.data().map_or(0, |data| data.as_slice().len()),
-            MultiReadOp::GetChildren(_) => node.child_count() * NAME_BYTES,
+        reply_bytes += node.map_or(0, |node| match op.kind {
+            ReadKind::Stat => 0,
+            ReadKind::Data => node.data().map_or(0, |data| data.as_slice().len()),
+            ReadKind::Children | ReadKind::ChildrenAndStat(_) => node.child_count() * NAME_BYTES,
         });
     }
     true
 }
 
 impl TreeView<'_> {
-    fn find(&self, op: &MultiReadOp<'_>) -> Result<NodeRef<'_>, Code> {
-        self.tree.readable(path(op), self.identities, self.schemes)
-    }
-
-    /// Writes the result of one read, and records it in `traffic`. Returns a fingerprint for detecting a later change.
-    fn answer(&self, op: &MultiReadOp<'_>, out: &mut impl Sink, traffic: Option<&mut Namespaces>) -> u64 {
-        let found = self.find(op);
-        let mark = fingerprint(&found);
-        match found {
-            Ok(node) => {
-                MultiHeader { op: op.op().to_wire(), done: false, err: 0 }.encode(&mut out.writer());
-                let len = if op.op() == OpCode::GetData {
-                    let len = put_data(node.data(), out);
-                    codec::reply::stat(&node.stat()).encode(&mut out.writer());
-                    len
-                } else {
-                    put_names(node.children(), out)
-                };
-                if let Some(traffic) = traffic {
-                    traffic.read(path(op), len);
-                }
-            }
-            Err(code) => {
-                let err = code.to_i32();
-                MultiHeader { op: OpCode::Error.to_wire(), done: false, err }.encode(&mut out.writer());
-                ErrorResponse { err }.encode(&mut out.writer());
-            }
-        }
-        mark
-    }
-
     /// Writes the results of all reads in `body`, if they fit in one slice.
     pub(super) fn answer_short(
         &self,
         body: &[u8],
+        extensions: Extensions,
         out: &mut ReplyFrame<'_>,
         traffic: &mut Namespaces,
     ) -> Result<(), Unanswered> {
         let mut reader = Reader::new(body);
         for count in 0..slice_len(SLICE_READS) {
-            let Some(op) = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)? else {
+            let Some(op) = ReadOp::next(&mut reader, extensions).map_err(|_| Code::MarshallingError)? else {
                 encode_multi_end(&mut out.writer());
                 return Ok(());
             };
-            if out.body_len() >= SLICE_BYTES {
+            if out.body_len() >= SLICE_BYTES || !self.answer(ReadView::CURRENT, &op, out, Some(traffic)) {
                 return Err(Unanswered::ManyReads(count));
             }
-            self.answer(&op, out, Some(traffic));
         }
         Err(Unanswered::ManyReads(slice_len(SLICE_READS)))
     }
 
-    /// Returns whether all nodes still have the fingerprints in `seen`.
-    fn is_unchanged(&self, body: &[u8], seen: &[u64]) -> bool {
-        let mut reader = Reader::new(body);
-        let mut next = || MultiReadOp::next(&mut reader).ok().flatten();
-        seen.iter().all(|before| next().is_some_and(|op| fingerprint(&self.find(&op)) == *before))
-    }
-}
-
-fn path<'o>(op: &'o MultiReadOp<'_>) -> &'o str {
-    match op {
-        MultiReadOp::GetData(request) => &request.path,
-        MultiReadOp::GetChildren(request) => &request.path,
-    }
-}
-
-/// Returns a fingerprint that changes whenever the node does, except for its quota usage.
-fn fingerprint(found: &Result<NodeRef<'_>, Code>) -> u64 {
-    const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
-    match found {
-        Ok(node) => {
-            let stat = node.stat();
-            let parts = [stat.czxid, stat.mzxid, stat.pzxid, i64::from(stat.cversion), i64::from(stat.aversion)];
-            parts.iter().fold(1, |sum: u64, part| (sum ^ part.cast_unsigned()).wrapping_mul(SPREAD).rotate_left(29))
+    /// Writes the result of one read, and records it in `traffic`. Returns false instead if it needs a [`PendingListing`].
+    fn answer(&self, view: ReadView, op: &ReadOp<'_>, out: &mut impl Sink, traffic: Option<&mut Namespaces>) -> bool {
+        let node = match self.tree.get_in(view, &op.path) {
+            Some(node) if self.schemes.allow(node.acl, perms::READ, self.identities) => node,
+            node => {
+                op.encode_header(node.map_or(Code::NoNode, |_| Code::NoAuth).to_i32(), &mut out.writer());
+                return true;
+            }
+        };
+        let names = match (op.kind.filter(), node.unchanged) {
+            (None, _) => None,
+            (Some(_), Some(parent)) if !listing::is_long(&parent, op.kind) => Some(parent.children()),
+            (Some(_), _) => return false,
+        };
+        op.encode_header(0, &mut out.writer());
+        let len =
+            if op.kind == ReadKind::Data { put_data(node.data, out) } else { names.map_or(0, |it| put_names(it, out)) };
+        if op.kind != ReadKind::Children {
+            codec::reply::encode_stat(&node.stat, &mut out.writer());
         }
-        Err(code) => u64::from(code.to_i32().cast_unsigned()),
+        if let Some(traffic) = traffic {
+            traffic.read(&op.path, len);
+        }
+        true
     }
 }
 
 /// A multiRead in progress.
 #[derive(Debug)]
 pub struct PendingMultiRead {
+    pub(super) point: ReadPoint,
+    /// The current read, if it is a list that takes slices.
+    pub(super) listing: Option<PendingListing>,
     body: Bytes,
-    identities: Arc<[Identity]>,
-    /// The number of bytes of `body` already processed.
+    extensions: Extensions,
+    /// The number of bytes of `body` that this pass has answered.
     read_bytes: usize,
-    answer: ChunkedReply,
-    /// The fingerprint of each node when it was read.
-    fingerprints: Vec<u64>,
-    /// The number of reads that the metrics include. An attempt that repeats them does not record them again.
+    /// The number of further reads that the metrics already include.
     recorded: usize,
-    began: Zxid,
-    attempts: u32,
+    slices: usize,
+    pass: Pass,
+    /// The results that have been neither sent nor discarded.
+    answer: ChunkedReply,
+}
+
+/// What happens to the results. The lengths are those of the frame's body.
+#[derive(Clone, Copy, Debug)]
+enum Pass {
+    /// They are kept. There is an xid if the reply may be streamed instead.
+    Buffering { xid: Option<i32> },
+    /// They are counted and discarded.
+    Measuring { xid: i32, len: usize },
+    /// They are sent after each slice.
+    Streaming { len: usize, written: usize },
 }
 
 impl PendingMultiRead {
-    /// Returns the memory used so far, in bytes.
-    pub fn held_bytes(&self) -> usize {
-        self.body.len() + self.answer.held_bytes() + self.fingerprints.capacity() * size_of::<u64>()
+    /// Begins a reply, which may be streamed if it has an `xid`. The metrics already include the first `recorded` reads.
+    pub(crate) fn new(
+        body: &[u8],
+        extensions: Extensions,
+        point: ReadPoint,
+        recorded: usize,
+        xid: Option<i32>,
+    ) -> PendingMultiRead {
+        let (body, pass, answer) = (Bytes::copy_from_slice(body), Pass::Buffering { xid }, ChunkedReply::default());
+        PendingMultiRead { point, listing: None, body, extensions, read_bytes: 0, recorded, slices: 0, pass, answer }
     }
 
-    /// Begins at the tree with the zxid `began`. The metrics already include the first `recorded` reads.
-    pub(crate) fn new(body: &[u8], identities: &[Identity], began: Zxid, recorded: usize) -> PendingMultiRead {
-        let (body, identities) = (Bytes::copy_from_slice(body), Arc::from(identities));
-        let (answer, fingerprints) = Default::default();
-        PendingMultiRead { body, identities, read_bytes: 0, answer, fingerprints, recorded, began, attempts: 1 }
+    /// Returns the memory used so far, in bytes.
+    pub fn held_bytes(&self) -> usize {
+        self.body.len() + self.answer.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
+    }
+
+    /// Returns the length of the reply as far as it is known, unless the reply is buffered.
+    pub(crate) fn streamed_len(&self) -> Option<usize> {
+        if let Pass::Measuring { len, .. } | Pass::Streaming { len, .. } = self.pass { Some(len) } else { None }
     }
 
     /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is malformed.
     pub(crate) fn step(
         &mut self,
-        tree: &Tree,
+        tree: &mut Tree,
         schemes: &Schemes,
-        len_max: usize,
+        buffered_max: usize,
         traffic: &mut Namespaces,
     ) -> Result<bool, Code> {
-        let view = TreeView { tree, schemes, identities: &self.identities };
-        let is_last_attempt = self.attempts == ATTEMPTS_MAX;
-        let (mut reads, start) = (0, self.answer.len_bytes());
-        while is_last_attempt || (reads < slice_len(SLICE_READS) && self.answer.len_bytes() - start < SLICE_BYTES) {
-            let mut reader = Reader::new(&self.body[self.read_bytes..]);
-            let op = MultiReadOp::next(&mut reader).map_err(|_| Code::MarshallingError)?;
-            let Some(op) = op else {
-                if self.began == tree.last_zxid() || view.is_unchanged(&self.body, &self.fingerprints) {
-                    encode_multi_end(&mut self.answer.writer());
-                    return Ok(false);
-                }
-                (self.answer, self.read_bytes, self.began) = (ChunkedReply::default(), 0, tree.last_zxid());
-                self.fingerprints.clear();
-                self.attempts += 1;
-                return Ok(true);
-            };
-            if self.answer.len_bytes() > ANSWER_MAX_BYTES.min(len_max) {
+        let before = self.answer.len_bytes();
+        let has_more = self.read_slice(tree, schemes, traffic)?;
+        self.slices += 1;
+        match self.pass {
+            Pass::Streaming { len, ref mut written } => {
+                *written += self.answer.len_bytes();
+                assert_eq!(*written == len, !has_more, "both passes have the same length");
+            }
+            _ if self.slices > SLICES_MAX => return Err(Code::MarshallingError),
+            Pass::Measuring { xid, len } => return self.measure(xid, len, has_more),
+            Pass::Buffering { xid: Some(xid) }
+                if before > buffered_max.min(BUFFERED_SLICES_MAX * slice_len(SLICE_BYTES)) =>
+            {
+                return self.measure(xid, ReplyHeader::LEN_MIN, has_more);
+            }
+            Pass::Buffering { .. } if before > buffered_max.min(BUFFERED_MAX_BYTES) => {
                 return Err(Code::MarshallingError);
             }
-            let is_new = self.fingerprints.len() == self.recorded;
-            self.recorded += usize::from(is_new);
-            self.fingerprints.push(view.answer(&op, &mut self.answer, is_new.then_some(&mut *traffic)));
-            self.answer.end_slice();
-            self.read_bytes = self.body.len() - reader.rest().len();
-            reads += 1;
+            Pass::Buffering { .. } => {}
         }
-        Ok(true)
+        Ok(has_more)
+    }
+
+    /// Takes the bytes that must be sent before the next step, if the reply is being streamed.
+    pub(crate) fn take_streamed(&mut self) -> Option<ChunkedReply> {
+        matches!(self.pass, Pass::Streaming { .. }).then(|| std::mem::take(&mut self.answer))
     }
 
     pub(crate) fn append_to(self, frame: &mut ReplyFrame<'_>) {
         self.answer.append_to(frame);
+    }
+
+    /// Adds the results to `len`, and discards them. After the last one, begins the frame.
+    fn measure(&mut self, xid: i32, len: usize, has_more: bool) -> Result<bool, Code> {
+        let len = len + std::mem::take(&mut self.answer).len_bytes();
+        if len > FRAME_LEN_MAX {
+            return Err(Code::MarshallingError);
+        }
+        if has_more {
+            self.pass = Pass::Measuring { xid, len };
+        } else {
+            self.answer.writer().count(Some(len));
+            ReplyHeader { xid, zxid: self.point.zxid, err: 0 }.encode(&mut self.answer.writer());
+            self.pass = Pass::Streaming { len, written: ReplyHeader::LEN_MIN };
+            (self.read_bytes, self.recorded) = (0, usize::MAX);
+        }
+        Ok(true)
+    }
+
+    /// Adds the next results to the answer. Returns false after the end marker.
+    fn read_slice(&mut self, tree: &mut Tree, schemes: &Schemes, traffic: &mut Namespaces) -> Result<bool, Code> {
+        let (body, end) = (self.body.clone(), self.answer.len_bytes() + SLICE_BYTES);
+        let mut reader = Reader::new(&body[self.read_bytes..]);
+        for _ in 0..slice_len(SLICE_READS) {
+            let Some(op) = ReadOp::next(&mut reader, self.extensions).map_err(|_| Code::MarshallingError)? else {
+                encode_multi_end(&mut self.answer.writer());
+                return Ok(false);
+            };
+            if self.answer.len_bytes() >= end
+                || !self.read(&op, tree, schemes, (self.recorded == 0).then_some(&mut *traffic))
+            {
+                break;
+            }
+            (self.read_bytes, self.recorded) = (body.len() - reader.rest().len(), self.recorded.saturating_sub(1));
+        }
+        self.answer.end_slice();
+        Ok(true)
+    }
+
+    /// Adds the result of one read to the answer. Returns false if it needs another slice.
+    fn read(&mut self, op: &ReadOp<'_>, tree: &mut Tree, schemes: &Schemes, traffic: Option<&mut Namespaces>) -> bool {
+        let Some(mut listing) = self.listing.take() else {
+            let view = TreeView { tree, schemes, identities: &self.point.identities };
+            if !view.answer(self.point.view, op, &mut self.answer, traffic) {
+                self.listing = Some(PendingListing::new(tree, &op.path, op.kind, self.point.clone()));
+            }
+            return self.listing.is_none();
+        };
+        match listing.step(tree, schemes) {
+            Ok(true) => self.listing = Some(listing),
+            Ok(false) => {
+                op.encode_header(0, &mut self.answer.writer());
+                self.answer.append(listing.finish(traffic));
+            }
+            Err(code) => {
+                op.encode_header(code.to_i32(), &mut self.answer.writer());
+                listing.cancel(tree);
+            }
+        }
+        self.listing.is_none()
     }
 }

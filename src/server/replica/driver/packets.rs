@@ -84,6 +84,14 @@ impl Driver<'_> {
         self.with_election(ElectionPort::update_looking);
     }
 
+    /// Continues after a write that took several slices. Another learner goes first each time, so that none starves.
+    pub fn resume_learners_in_turn(&mut self) {
+        if !self.state.blocked.is_empty() {
+            self.state.blocked.rotate_left(1);
+            self.resume_learners();
+        }
+    }
+
     pub(super) fn retry_blocked(&mut self) {
         for socket in std::mem::take(&mut self.state.blocked) {
             self.advance_clock();
@@ -208,6 +216,7 @@ impl Driver<'_> {
             (Direction::FromLeader, _) => log.room() != LogRoom::Free || log.is_full(),
             // Requests wait until the new leader has applied its history.
             (Direction::FromLearner, Role::Looking(looking)) => looking.joined().is_some(),
+            (Direction::FromLearner, role) if role.is_preparing() => true,
             // During a handover, local requests are held but forwarded ones are still processed.
             (Direction::FromLearner, Role::Leader(term, ..)) => {
                 self.db.lacks_room() || log.is_full() || (!self.clients.held.is_empty() && !term.is_paused)

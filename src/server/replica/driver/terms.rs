@@ -185,6 +185,7 @@ impl Driver<'_> {
         // The first leader after a restore replaces the seed.
         let id = id.filter(|id| !id.is_seed()).map_or(0, EnsembleId::to_u64);
         self.state.shared.ensemble_id.store(id, Ordering::Relaxed);
+        self.state.shared.leader_lacks_extensions.store(member.leader_lacks_extensions(), Ordering::Relaxed);
         let version = Zxid::from_u64(member.config().version());
         let config = (version, Arc::clone(member.config_text()), member.clock_read_at().wall.to_i64());
         self.db.set_config(&config);

@@ -207,7 +207,16 @@ impl Harness {
 
 fn create_message(reply_to: ReplyTo, session: SessionId, path: &str, flags: i32) -> ToReplica {
     let (cxid, body, identities) = (Xid::new(1), create(path, flags).into(), Arc::from([]));
-    ToReplica::Write(Write { reply_to, session, cxid, op: OpCode::Create, body, identities, received: Instant::now() })
+    ToReplica::Write(Write {
+        reply_to,
+        session,
+        cxid,
+        op: OpCode::Create,
+        extension: None,
+        body,
+        identities,
+        received: Instant::now(),
+    })
 }
 
 fn create(path: &str, flags: i32) -> Vec<u8> {
