@@ -6,6 +6,7 @@
 //! Invariant: every frame that a client receives comes from a member. The proxy never invents a reply, and never pings
 //! or answers a ping on another's behalf. If it cannot keep ZooKeeper's guarantees, it closes the connection.
 
+mod discovery;
 mod frames;
 mod fuzz;
 mod health;
@@ -21,7 +22,7 @@ use std::rc::Rc;
 use client::balance::Policy;
 use ids::Millis;
 
-pub(crate) use frames::REPLY_HEADER_LEN;
+pub(crate) use frames::{REPLY_HEADER_LEN, REQUEST_HEADER_LEN};
 pub use fuzz::fuzz_proxy_session;
 pub(crate) use health::CONFIG_PATH;
 pub use health::Status;

@@ -30,5 +30,6 @@ mod port_check;
 mod relay;
 pub mod service;
 mod sockets;
+mod streamed_reply;
 mod warnings;
 mod worker;

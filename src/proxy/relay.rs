@@ -20,13 +20,15 @@ use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
 use proto::frame::HEADER_LEN;
 use proto::jute::encode;
+use proto::keeper::Extensions;
 
-use crate::core::{self, Links, Offer, Session, SessionKey};
+use crate::core::{self, Links, Offer, REPLY_HEADER_LEN, REQUEST_HEADER_LEN, Session, SessionKey};
 use crate::link::LinkEvent;
 use crate::long_frame::{LongFrame, LongReply};
 use crate::memory::Admission;
 use crate::metrics::Rejection;
 use crate::sockets::Sockets;
+use crate::streamed_reply::StreamedReply;
 use crate::worker::{Notice, Worker};
 use crate::{memory, warnings};
 
@@ -58,6 +60,7 @@ pub struct Relay {
     long_request: Option<LongFrame>,
     /// The incomplete reply that `from_member` continues.
     long_reply: Option<Box<LongReply>>,
+    streamed_reply: Option<Box<StreamedReply>>,
     /// Whether the client's next frame is complete, and must wait.
     is_held_back: bool,
     /// Whether the session has taken the client's handshake.
@@ -100,6 +103,7 @@ impl Relay {
             from_member,
             long_request: None,
             long_reply: None,
+            streamed_reply: None,
             is_held_back: false,
             has_handshake: false,
             is_drained: false,
@@ -195,6 +199,9 @@ impl Relay {
 
     fn receive_from_member(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
         if std::mem::take(&mut self.sockets.was_disconnected) {
+            if self.streamed_reply.is_some() {
+                return Err(End::Abort(Some(Rejection::ReplyLength)));
+            }
             (self.from_member, self.long_reply) = (self.sockets.worker.inbox(), None);
         }
         let is_waiting = self.long_reply.as_ref().is_some_and(|reply| reply.rest.is_waiting);
@@ -233,7 +240,11 @@ impl Relay {
                 self.deliver_long_reply(*reply, now);
                 continue;
             }
+            if self.session.extensions() != Extensions::Off && !self.stream_replies(now) {
+                break;
+            }
             match self.from_member.next_frame(len_max) {
+                Ok(None) if self.session.needs_whole_replies() => break,
                 Ok(None) => match LongReply::begin(&mut self.from_member, len_max) {
                     None => break,
                     begun => self.long_reply = begun,
@@ -248,6 +259,27 @@ impl Relay {
             }
         }
         Ok(())
+    }
+
+    /// Passes on the replies that are too long to hold. Returns whether the header of another kind of frame is next.
+    fn stream_replies(&mut self, now: Millis) -> bool {
+        while !self.sockets.was_disconnected {
+            let next = || {
+                StreamedReply::find(&self.from_member, &self.sockets)
+                    .filter(|it| self.session.may_stream(it.header.xid))
+            };
+            let Some(mut reply) = self.streamed_reply.take().or_else(next) else {
+                return self.from_member.bytes().len() >= HEADER_LEN + REPLY_HEADER_LEN;
+            };
+            if !reply.pass_on(&mut self.from_member, &self.sockets) {
+                self.streamed_reply = Some(reply);
+                break;
+            }
+            self.sockets.is_reply_sent = true;
+            self.with_session(now, |session, cx| session.on_member_frame(&encode(&reply.header), cx));
+            self.sockets.is_reply_sent = false;
+        }
+        false
     }
 
     fn deliver_long_reply(&mut self, LongReply { header, rest }: LongReply, now: Millis) {
@@ -280,6 +312,7 @@ impl Relay {
             let worker = Rc::clone(&self.sockets.worker);
             let len_max =
                 if self.has_handshake { worker.config().options.max_request_bytes as usize } else { HANDSHAKE_LEN_MAX };
+            let len_max = self.session.extensions().frame_len_max(self.from_client.bytes(), len_max);
             let frame = if let Some(request) = &mut self.long_request {
                 if !request.fill(&mut self.from_client) {
                     break;
@@ -287,6 +320,12 @@ impl Relay {
                 request.join()
             } else {
                 match proto::frame::split(self.from_client.bytes(), len_max) {
+                    // The limit depends on the opcode.
+                    Ok(proto::frame::Split::Partial { .. })
+                        if self.from_client.bytes().len() < HEADER_LEN + REQUEST_HEADER_LEN =>
+                    {
+                        break;
+                    }
                     Ok(proto::frame::Split::Partial { total_len }) => {
                         self.long_request = LongFrame::begin(&mut self.from_client, total_len, HEADER_LEN);
                         if self.long_request.is_none() {

@@ -26,6 +26,8 @@ pub struct Sockets {
     pub is_client_broken: bool,
     /// While the session handles the header of a long reply, the rest of that reply.
     pub reply_rest: Vec<Vec<u8>>,
+    /// Set while the session handles the header of a reply that the client already has.
+    pub is_reply_sent: bool,
 }
 
 impl Sockets {
@@ -41,6 +43,7 @@ impl Sockets {
             is_established: false,
             is_client_broken: false,
             reply_rest: Vec::new(),
+            is_reply_sent: false,
         }
     }
 
@@ -53,7 +56,7 @@ impl Sockets {
 impl Links for Sockets {
     fn send_to_client(&mut self, parts: &[&[u8]]) {
         self.is_established = true;
-        if !self.is_client_broken {
+        if !self.is_client_broken && !self.is_reply_sent {
             queue_frame(&mut self.client.outbox(), parts, std::mem::take(&mut self.reply_rest));
         }
     }

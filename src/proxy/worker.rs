@@ -204,7 +204,7 @@ impl Worker {
         poll_fn(|_| if self.take_notice(key) == Some(Notice::Evicted) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    fn buffer_bytes_max(&self) -> usize {
+    pub fn buffer_bytes_max(&self) -> usize {
         self.config().buffer_bytes_max / self.threads
     }
 

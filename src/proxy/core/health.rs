@@ -8,6 +8,7 @@
 
 use ids::Millis;
 use proto::jute::decode;
+use proto::keeper::{Extensions, ProxyExtensions};
 use proto::opcode::OpCode;
 use proto::record::{
     ConnectResponse, GetDataRequest, GetDataResponse, ProxyEnsemble, ProxyHello, ProxyLimit, ProxyWelcome, ReplyHeader,
@@ -52,7 +53,7 @@ pub enum Output {
     Send(Vec<u8>),
     Disconnect,
     /// The member has accepted the session. ZooKeeper sends no welcome.
-    Welcome(Option<ProxyWelcome>, Option<ProxyEnsemble>, Option<ProxyLimit>),
+    Welcome(Option<ProxyWelcome>, Option<ProxyEnsemble>, Option<ProxyLimit>, Extensions),
     /// The address leads to a proxy.
     NotAMember,
     /// The text of the ensemble's configuration.
@@ -183,7 +184,8 @@ impl HealthCheck {
             return has_expired.then(|| self.connect(now, out));
         };
         (self.credentials, self.link) = (credentials, Link::Open);
-        out.push(Output::Welcome(ProxyWelcome::find(frame), ProxyEnsemble::find(frame), ProxyLimit::find(frame)));
+        let (limit, extensions) = (ProxyLimit::find(frame), ProxyExtensions::of_member(frame));
+        out.push(Output::Welcome(ProxyWelcome::find(frame), ProxyEnsemble::find(frame), limit, extensions));
         if self.requires_auth {
             self.on_answer_without_auth(prompt_ms, now, out);
         } else {

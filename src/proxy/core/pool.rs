@@ -15,6 +15,7 @@ use std::rc::Rc;
 
 use client::balance::Balancer;
 use ids::Millis;
+use proto::keeper::Extensions;
 use proto::record::{ProxyEnsemble, ProxyLimit};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -82,6 +83,8 @@ pub(super) struct Member {
     has_extension: Option<bool>,
     /// Whether the member keeps recent results and events.
     pub replays: bool,
+    /// The ClickHouse Keeper extensions that the member is set to offer.
+    pub extensions: Extensions,
     pub proxy_protocol_port: Option<u16>,
     /// The limit that the member named in its last handshake.
     limit: Option<ProxyLimit>,
@@ -218,7 +221,8 @@ impl Pool {
                 Output::Disconnect => self.actions.push_back(Action::Disconnect(name)),
                 Output::Config(text) => self.members[at].config = Some(text),
                 Output::NotAMember => self.members[at].mark_as_proxy(),
-                Output::Welcome(welcome, ensemble, limit) => {
+                Output::Welcome(welcome, ensemble, limit, extensions) => {
+                    self.members[at].extensions = extensions;
                     (self.members[at].limit, self.members[at].is_proxy) = (limit, false);
                     self.on_welcome(&name, welcome);
                     self.members[at].ensemble = ensemble.or(Some(ProxyEnsemble::UNKNOWN));
@@ -292,6 +296,7 @@ impl Member {
             suspects: BTreeSet::new(),
             has_extension: None,
             replays: false,
+            extensions: Extensions::Off,
             proxy_protocol_port: None,
             limit: None,
             is_proxy: false,

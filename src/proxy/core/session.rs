@@ -16,9 +16,11 @@ use std::rc::Rc;
 
 use ids::Millis;
 use proto::jute::decode;
+use proto::keeper::Extensions;
 use proto::opcode::OpCode;
 use proto::record::{ReplyHeader, RequestHeader, xid};
 
+use super::discovery::Discovery;
 use super::frames::REPLY_HEADER_LEN;
 use super::pool::Member;
 use super::portable::Portable;
@@ -62,6 +64,7 @@ pub struct Session {
     /// The member on which the pool counts this session.
     member: Option<Rc<str>>,
     requests: Requests,
+    discovery: Discovery,
     /// `None` before the handshake, and for a pinned session.
     portable: Option<Box<Portable>>,
     timeout_ms: i64,
@@ -89,6 +92,7 @@ impl Session {
             phase: Phase::Accepted,
             member: None,
             requests: Requests::new(pool.random()),
+            discovery: Discovery::Open,
             portable: None,
             timeout_ms: 0,
             deadline: Some(now.plus(HANDSHAKE_TIMEOUT_MS)),
@@ -119,6 +123,24 @@ impl Session {
         self.requests.bytes()
     }
 
+    /// Returns the ClickHouse Keeper extensions that the client has.
+    pub(crate) fn extensions(&self) -> Extensions {
+        self.discovery.extensions()
+    }
+
+    /// Whether [`Session::on_member_frame`] needs the whole of a reply, because it may have to translate it.
+    pub(crate) fn needs_whole_replies(&self) -> bool {
+        self.extensions() == Extensions::All && matches!(self.phase, Phase::Moving(_))
+    }
+
+    /// Whether the driver may send the reply with this xid while it arrives. Only Keeper's multiRead needs that.
+    pub(crate) fn may_stream(&self, reply_xid: i32) -> bool {
+        let is_multi_read = |oldest: &Request| oldest.op == OpCode::MultiRead && oldest.reply_xid == reply_xid;
+        self.extensions() != Extensions::Off
+            && matches!(self.phase, Phase::Forwarding | Phase::Leaving(_))
+            && self.requests.iter().next().map_or(self.portable.is_none(), is_multi_read)
+    }
+
     /// Removes the session from the pool, when its client connection has closed for any reason.
     pub fn end(self, pool: &mut Pool) {
         if let Some(name) = &self.member {
@@ -133,7 +155,7 @@ impl Session {
         }
         let offer = match self.phase {
             Phase::Accepted => self.open(frame, cx),
-            Phase::Forwarding => self.forward_request(frame, cx),
+            Phase::Forwarding if !matches!(self.discovery, Discovery::Asked(_)) => self.forward_request(frame, cx),
             _ => Offer::Later,
         };
         self.is_holding_frame = offer == Offer::Later;
@@ -191,7 +213,7 @@ impl Session {
 
     fn forward_request(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
         if let Some(portable) = &mut self.portable
-            && let Some((op, client_xid)) = trackable(frame)
+            && let Some((op, client_xid)) = trackable(frame, self.discovery.extensions())
         {
             if !self.requests.admits(op, cx.pool.settings.pipelines_writes) {
                 return Offer::Later;
@@ -212,6 +234,7 @@ impl Session {
             self.portable = None;
             cx.links.send_to_member(&[frame]);
         }
+        self.discovery.on_forwarded(frame);
         Offer::Taken
     }
 
@@ -223,6 +246,7 @@ impl Session {
             }
             return cx.links.send_to_client(&[frame]);
         }
+        self.discovery.on_reply(header.xid, &frame[REPLY_HEADER_LEN..]);
         match self.requests.take(header.xid) {
             Some((request, is_oldest)) => self.deliver_reply(request, is_oldest, header, frame, cx),
             None => {
@@ -304,9 +328,10 @@ impl Session {
 
 /// Returns a request's operation and xid, unless the request binds the session to its member. SASL does, because its
 /// exchange cannot be repeated. So does any request whose effect or reply the proxy cannot identify.
-fn trackable(frame: &[u8]) -> Option<(OpCode, i32)> {
+fn trackable(frame: &[u8], extensions: Extensions) -> Option<(OpCode, i32)> {
     let header: RequestHeader = decode(frame).ok()?;
-    let op = OpCode::from_wire(header.op).filter(|op| op.is_client_request() && *op != OpCode::Sasl)?;
+    let (op, _) = extensions.interpret(header.op);
+    let op = op.filter(|op| op.is_client_request() && *op != OpCode::Sasl)?;
     (header.xid != xid::NOTIFICATION).then_some((op, header.xid))
 }
 

@@ -4,6 +4,7 @@
 //! session away from the client's next connection, and repeat a write that the client regards as lost.
 
 use ids::Millis;
+use proto::keeper::Extensions;
 
 use super::{Phase, Session, is_set_watches};
 use crate::core::pool::{Member, Verdict};
@@ -81,7 +82,7 @@ impl Session {
             Some(CloseReason::ClientSilent)
         } else if portable.last_events.is_incomplete
             || self.requests.awaits_probe()
-            || !cx.pool.has_member(suitable(portable, &self.requests))
+            || !cx.pool.has_member(suitable(portable, &self.requests, self.extensions()))
         {
             Some(CloseReason::NoHistory)
         } else {
@@ -96,7 +97,7 @@ impl Session {
             return;
         };
         cx.pool.clear_suspicion(name, self.key);
-        if let Some(to) = cx.pool.plan_move(name, self.client, cx.now, loses_nothing(portable)) {
+        if let Some(to) = cx.pool.plan_move(name, self.client, cx.now, loses_nothing(portable, self.extensions())) {
             self.phase = Phase::Leaving(to);
         }
     }
@@ -106,7 +107,7 @@ impl Session {
         let Phase::Leaving(to) = std::mem::replace(&mut self.phase, Phase::Forwarding) else { return };
         let Some(portable) = &self.portable else { return };
         self.deadline = None;
-        if cx.pool.has_member(|member| member.name == to && loses_nothing(portable)(member))
+        if cx.pool.has_member(|member| member.name == to && loses_nothing(portable, self.extensions())(member))
             && self.obstacle(cx).is_none()
         {
             self.deadline = Some(self.hold_deadline(cx.now));
@@ -121,15 +122,24 @@ pub(super) fn needs_history(portable: &Portable, requests: &Requests) -> bool {
 }
 
 /// Returns the condition on members that can take the session.
-pub(super) fn suitable(portable: &Portable, requests: &Requests) -> impl Fn(&Member) -> bool + use<> {
+pub(super) fn suitable(
+    portable: &Portable,
+    requests: &Requests,
+    extensions: Extensions,
+) -> impl Fn(&Member) -> bool + use<> {
     let (needs_history, needs_address) = (needs_history(portable, requests), portable.has_client_address);
-    move |member| (member.replays || !needs_history) && (member.proxy_protocol_port.is_some() || !needs_address)
+    move |member| {
+        (member.replays || !needs_history)
+            && (member.proxy_protocol_port.is_some() || !needs_address)
+            && member.extensions >= extensions
+    }
 }
 
 /// Returns the condition on members that take the session without the loss of events that a reconnect may cause.
-fn loses_nothing(portable: &Portable) -> impl Fn(&Member) -> bool {
-    |member| {
+fn loses_nothing(portable: &Portable, extensions: Extensions) -> impl Fn(&Member) -> bool {
+    move |member| {
         (member.replays || !(portable.watches.has_persistent() || portable.watches.awaits_creation()))
             && (member.proxy_protocol_port.is_some() || !portable.has_client_address)
+            && member.extensions >= extensions
     }
 }

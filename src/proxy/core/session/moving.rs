@@ -12,10 +12,12 @@
 use std::rc::Rc;
 
 use ids::{Millis, Zxid};
-use proto::jute::decode;
+use proto::jute::{decode, encode};
+use proto::keeper::{Extensions, ProxyExtensions, translate_reply};
 use proto::opcode::OpCode;
 use proto::record::{
-    ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ReplyHeader, ResumeRequest, SetWatches, SetWatches2, xid,
+    ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, SetWatches,
+    SetWatches2, xid,
 };
 
 use super::leaving::{needs_history, suitable};
@@ -23,7 +25,7 @@ use super::{Phase, Session};
 use crate::core::frames::{self, Credentials, REPLY_HEADER_LEN, SYNC_XID};
 use crate::core::pool::Member;
 use crate::core::portable::{LastEvents, Portable};
-use crate::core::requests::Requests;
+use crate::core::requests::{Request, Requests};
 use crate::core::{CloseReason, Context, MoveCause};
 
 /// The bounds of the pause after every member was tried. In between, it is about the time that the move has taken.
@@ -43,7 +45,7 @@ pub struct Move {
     has_client_address: bool,
     /// The members that were tried since the last pause.
     tried: Vec<Rc<str>>,
-    /// The members that lack the history that the session needs.
+    /// The members that lack the history or the extensions that the session needs.
     unable: Vec<Rc<str>>,
 }
 
@@ -111,12 +113,14 @@ impl Session {
         if let Some(reason) = self.obstacle(cx) {
             return self.close(reason, cx);
         }
-        let (is_suitable, preferred) = (suitable(portable, &self.requests), attempt.preferred.take());
+        let (is_suitable, preferred) =
+            (suitable(portable, &self.requests, self.extensions()), attempt.preferred.take());
         let is_able = |member: &Member| is_suitable(member) && !attempt.unable.contains(&member.name);
         if !attempt.unable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_able(member)) {
             return self.close(CloseReason::NoHistory, cx);
         }
         let handshake = portable.credentials.handshake(ProxyHello { is_health_check: false }, portable.seen_zxid);
+        let handshake = self.discovery.for_handshake().append_to(handshake);
         let is_allowed = |member: &Member| {
             // A member that has stalled could act on an abandoned handshake later, and take the session from the next.
             member.is_in_step()
@@ -177,6 +181,9 @@ impl Session {
             if self.member.as_ref().is_some_and(|name| !cx.pool.accepts_answer(name, frame, cx.now)) {
                 return Progress::NextMember;
             }
+            if ProxyExtensions::of_member(frame) < self.discovery.extensions() {
+                return Progress::Unable;
+            }
             return on_attached(portable, &self.requests, step, frame, cx);
         }
         let Ok(header) = decode::<ReplyHeader>(frame) else { return Progress::NextMember };
@@ -218,7 +225,8 @@ impl Session {
             (xid, _) => match self.requests.take(xid) {
                 Some((request, true)) => {
                     cx.pool.stats.recovered_writes += 1;
-                    self.deliver_reply(request, true, header, frame, cx);
+                    let translated = translate(&request, self.extensions(), header, record);
+                    self.deliver_reply(request, true, header, translated.as_deref().unwrap_or(frame), cx);
                     Progress::Waiting
                 }
                 _ => Progress::GiveUp(CloseReason::OutOfOrder),
@@ -274,6 +282,15 @@ fn restore(portable: &Portable, requests: &Requests, replays: bool, step: &mut S
         false => Step::Rewatching { replies_left },
     };
     Progress::Waiting
+}
+
+/// Returns the reply to one of ClickHouse Keeper's writes. The member has not seen the request, and replays that of a multi.
+fn translate(request: &Request, extensions: Extensions, header: ReplyHeader, record: &[u8]) -> Option<Vec<u8>> {
+    let (_, op) = extensions.interpret(decode::<RequestHeader>(&request.frame).ok()?.op);
+    Some(match translate_reply(op?, request.body(), record)? {
+        Ok(record) => [encode(&header), record].concat(),
+        Err(err) => encode(&ReplyHeader { err, ..header }),
+    })
 }
 
 fn replay_event(frame: &[u8], cx: &mut Context<'_>) {

@@ -38,7 +38,10 @@ impl Session {
             return Offer::Later;
         }
         self.phase = Phase::Opening(Box::new(Opening {
-            handshake: ProxyHello { is_health_check: false }.append_to(request),
+            handshake: self
+                .discovery
+                .for_handshake()
+                .append_to(ProxyHello { is_health_check: false }.append_to(request)),
             last_zxid_seen: request.last_zxid_seen,
             knows_read_only: request.read_only.is_some(),
             tried: Vec::new(),

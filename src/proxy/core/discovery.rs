@@ -1,0 +1,48 @@
+//! Follows a client's discovery of ClickHouse Keeper's extensions, so that the next member can give it the same ones.
+//!
+//! Invariant: every forwarded request means the same to the proxy and to the member.
+
+use proto::jute::decode;
+use proto::keeper::{Extensions, FirstRequest, ProxyExtensions};
+use proto::opcode::OpCode;
+use proto::record::RequestHeader;
+
+use super::frames::REQUEST_HEADER_LEN;
+
+/// What the proxy knows about a connection's extensions.
+#[derive(Clone, Copy)]
+pub enum Discovery {
+    /// The client can still ask for them.
+    Open,
+    /// It has asked with this xid. Its later requests wait for the reply.
+    Asked(i32),
+    Decided(Extensions),
+}
+
+impl Discovery {
+    pub fn extensions(self) -> Extensions {
+        self.for_handshake().0.unwrap_or_default()
+    }
+
+    pub fn for_handshake(self) -> ProxyExtensions {
+        ProxyExtensions(if let Discovery::Decided(extensions) = self { Some(extensions) } else { None })
+    }
+
+    pub fn on_forwarded(&mut self, frame: &[u8]) {
+        if let Discovery::Open = self
+            && let Ok(RequestHeader { xid, op }) = decode(frame)
+        {
+            *self = match FirstRequest::new(xid, OpCode::from_wire(op), &frame[REQUEST_HEADER_LEN..]) {
+                FirstRequest::Preliminary => Discovery::Open,
+                FirstRequest::Discovery(_) => Discovery::Asked(xid),
+                FirstRequest::Other => Discovery::Decided(Extensions::Off),
+            };
+        }
+    }
+
+    pub fn on_reply(&mut self, xid: i32, record: &[u8]) {
+        if matches!(*self, Discovery::Asked(asked) if asked == xid) {
+            *self = Discovery::Decided(Extensions::announced_by(record));
+        }
+    }
+}
