@@ -26,8 +26,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tuning::probe;
 
 use benches::experiments::{
-    busy, counts, failover, growth, idle, latency, layouts, million, pace, proxy, recipes, rejoin, saturate, scrub,
-    soak, stall, tls,
+    busy, clickhouse, counts, failover, growth, idle, latency, layouts, million, pace, proxy, recipes, rejoin,
+    saturate, scrub, soak, stall, tls,
 };
 use benches::report::Report;
 use benches::server::Program;
@@ -103,6 +103,12 @@ enum ProgramName {
     Buffered,
     /// Ringkeeper with syncs that always block the thread.
     Blocking,
+    /// Ringkeeper with ringkeeper.keeperExtensions=off.
+    KeeperOff,
+    /// Ringkeeper with ringkeeper.keeperExtensions=reads.
+    KeeperReads,
+    /// Ringkeeper with ringkeeper.keeperExtensions=all.
+    KeeperAll,
     /// ZooKeeper 3.9.5.
     Zookeeper,
     /// Debian's ZooKeeper 3.8.0.
@@ -132,6 +138,7 @@ enum Experiment {
     Tls,
     Proxy,
     Scrub,
+    Clickhouse,
 }
 
 impl Experiment {
@@ -147,7 +154,7 @@ impl Experiment {
             | Self::Recipes
             | Self::Tls
             | Self::Proxy => members == 1,
-            Self::Failover | Self::Rejoin | Self::Soak => members > 1,
+            Self::Failover | Self::Rejoin | Self::Soak | Self::Clickhouse => members > 1,
         }
     }
 
@@ -155,7 +162,7 @@ impl Experiment {
     fn accepts(self, program: &Program) -> bool {
         match program {
             Program::Etcd => matches!(self, Self::Saturate | Self::Latency),
-            Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..) => true,
+            Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..) | Program::Extensions(..) => true,
             Program::Baseline(_) => self != Self::Scrub,
             _ => !matches!(self, Self::Scrub | Self::Layouts),
         }
@@ -180,6 +187,7 @@ impl Experiment {
             Self::Tls => tls::run(trial),
             Self::Proxy => proxy::run(trial),
             Self::Scrub => scrub::run(trial),
+            Self::Clickhouse => clickhouse::run(trial),
         }
     }
 }
@@ -332,6 +340,9 @@ fn programs(arguments: &Arguments, is_pace: bool) -> io::Result<Vec<Program>> {
         Glommio => Program::Driver(binary.clone(), "glommio"),
         ProgramName::Buffered => Program::Strategy(binary.clone(), "buffered"),
         ProgramName::Blocking => Program::Strategy(binary.clone(), "blocking"),
+        ProgramName::KeeperOff => Program::Extensions(binary.clone(), "off"),
+        ProgramName::KeeperReads => Program::Extensions(binary.clone(), "reads"),
+        ProgramName::KeeperAll => Program::Extensions(binary.clone(), "all"),
         Zookeeper => Program::ZooKeeper395,
         Zookeeper38 => Program::ZooKeeper380,
         Etcd => Program::Etcd,

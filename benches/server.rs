@@ -45,6 +45,8 @@ pub enum Program {
     Strategy(PathBuf, &'static str),
     /// Ringkeeper with this `ringkeeper.runtime`.
     Driver(PathBuf, &'static str),
+    /// Ringkeeper with this `ringkeeper.keeperExtensions`.
+    Extensions(PathBuf, &'static str),
     /// ZooKeeper 3.9.5, from the jars of `tests/setup`.
     ZooKeeper395,
     /// ZooKeeper 3.8.0, from Debian's jars.
@@ -63,7 +65,7 @@ impl Program {
         match self {
             Self::Ringkeeper(_) => "ringkeeper",
             Self::Baseline(_) => "baseline",
-            Self::Strategy(_, value) | Self::Driver(_, value) => value,
+            Self::Strategy(_, value) | Self::Driver(_, value) | Self::Extensions(_, value) => value,
             Self::ZooKeeper395 => "zookeeper 3.9.5",
             Self::ZooKeeper380 => "zookeeper 3.8.0",
             Self::Echo => "bare echo",
@@ -189,6 +191,9 @@ impl Server {
             Program::Ringkeeper(binary) | Program::Baseline(binary) => ringkeeper(binary, None),
             Program::Strategy(binary, name) => ringkeeper(binary, Some(format!("-Dringkeeper.log.strategy={name}"))),
             Program::Driver(binary, name) => ringkeeper(binary, Some(format!("-Dringkeeper.runtime={name}"))),
+            Program::Extensions(binary, name) => {
+                ringkeeper(binary, Some(format!("-Dringkeeper.keeperExtensions={name}")))
+            }
             Program::Floor => {
                 let mut command = Command::new(env::current_exe()?);
                 command.args([floor::COMMAND, &self.address.to_string(), &self.members.to_string()]);

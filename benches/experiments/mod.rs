@@ -1,6 +1,7 @@
 //! The experiments. Each is a function that starts its own servers. All but `pace` take a `Trial`.
 
 pub mod busy;
+pub mod clickhouse;
 pub mod counts;
 pub mod etcd;
 pub mod failover;
