@@ -198,26 +198,22 @@ impl Overlay {
 
     /// Returns the paths in the overlay that `session` will own. A path may be repeated.
     pub(crate) fn owned_by(&self, session: i64) -> impl Iterator<Item = &str> {
+        let is_latest = |number| self.latest.find(self.queue.get(number).hash, |&latest| latest == number).is_some();
         let is_own =
             move |change: &&Change| change.state.as_ref().is_some_and(|state| state.stat.ephemeral_owner == session);
-        let own = self.owned.iter().filter(move |&&number| is_own(&self.queue.get(number)) && self.is_latest(number));
+        let own = self.owned.iter().filter(move |&&number| is_own(&self.queue.get(number)) && is_latest(number));
         own.map(|&number| self.queue.paths.get(&self.queue.get(number).path))
     }
 
-    /// Returns the paths below `root` that are in the overlay and will exist. This scans all [`len`](Overlay::len) changes.
-    pub(crate) fn descendants(&self, root: &str) -> impl Iterator<Item = &str> {
-        self.queue.iter().filter(|(_, change)| change.state.is_some()).filter_map(move |(number, change)| {
-            let path = self.queue.paths.get(&change.path);
-            (path.strip_prefix(root)?.starts_with('/') && self.is_latest(number)).then_some(path)
-        })
+    /// Returns the paths in the overlay that start with `prefix` and will exist.
+    pub(crate) fn existing(&self, prefix: &str) -> impl Iterator<Item = &str> {
+        let changes = self.latest.iter().map(|number| self.queue.get(*number)).filter(|change| change.state.is_some());
+        changes.map(|change| self.queue.paths.get(&change.path)).filter(move |path| path.starts_with(prefix))
     }
 
+    /// Returns the number of nodes that will change.
     pub(crate) fn len(&self) -> usize {
-        self.queue.changes.len()
-    }
-
-    fn is_latest(&self, number: ChangeNumber) -> bool {
-        self.latest.find(self.queue.get(number).hash, |&latest| latest == number).is_some()
+        self.latest.len()
     }
 }
 

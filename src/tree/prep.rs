@@ -129,7 +129,7 @@ impl Prep {
     /// If the context's zxid is not greater than all previous ones.
     pub fn prepare(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Txn {
         let mut steps = usize::MAX;
-        self.prepare_slice(tree, cx, request, &mut steps).expect("there is no limit")
+        self.prepare_slice(tree, cx, request, &mut steps).expect("the steps cannot run out")
     }
 
     /// Like [`prepare`](Prep::prepare), but subtracts the work of recursive deletes from `steps`, and returns `None` if none

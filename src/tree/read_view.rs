@@ -43,6 +43,11 @@ impl Tree {
         ReadView(self.saved.open())
     }
 
+    /// Promises that only paths with this prefix are read in a view from now on, so that it needs no other node saved.
+    pub fn narrow_view(&mut self, view: ReadView, prefix: &[u8]) {
+        self.saved.narrow(view.0, prefix);
+    }
+
     /// Closes a view if it is open, and frees what only it needed.
     pub fn close_view(&mut self, view: ReadView) {
         self.saved.close(view.0);

@@ -279,7 +279,7 @@ impl Tree {
     /// Links a node under its parent, and adds it to the index, the owner sets and all sums.
     pub(crate) fn attach(&mut self, parent: NodeId, new: NewNode<'_>) -> NodeId {
         self.save_for_views(parent);
-        if self.saved.needs(new.path) {
+        if self.saved.has_views() && self.saved.needs(new.path) {
             self.saved.save(new.path, None);
         }
         let (_, name) = path::split(new.path);

@@ -6,12 +6,9 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::create::effective_kind_in_multi;
-use super::subtree::SubtreeDelete;
+use super::subtree::SubtreeDeletes;
 use super::{Prep, PrepContext, check_safe_for_java};
-use crate::acl::perms;
 use crate::code::Code;
 use crate::request::{Create, CreateKind, Request};
 use crate::tree::Tree;
@@ -22,8 +19,10 @@ use crate::txn::TxnOp;
 pub(super) struct PartialMulti {
     /// One operation for each request that has succeeded.
     ops: Vec<TxnOp>,
-    /// The recursive deletes that have begun, each with the index of its request.
-    subtrees: Vec<(usize, SubtreeDelete)>,
+    /// The deletes of each finished subtree, with the index of its request.
+    subtrees: Vec<(usize, Vec<TxnOp>)>,
+    /// Set from the first recursive delete on.
+    deleting: Option<SubtreeDeletes>,
     /// The index of the last request that grows the tree. It fails if the multi does not fit in memory.
     last_growing: usize,
     digest_before: u64,
@@ -81,13 +80,19 @@ impl Prep {
                     self.create_if_not_exists(tree, cx, create, requests.len() > 1)?
                 }
                 Request::RemoveRecursive { path: Some(path), limit } => {
-                    if !multi.subtree(cx, limit).advance(self, tree, cx, path, steps)? {
+                    let begin = || SubtreeDeletes::new(self, cx, only_root(requests).unwrap_or_default(), steps);
+                    let deleting = multi.deleting.get_or_insert_with(begin);
+                    let Some(deletes) = deleting.advance(self, tree, cx, (path, limit), steps)? else {
                         return Ok(false);
-                    }
+                    };
+                    multi.subtrees.push((multi.ops.len(), deletes));
                     TxnOp::no_change(path)
                 }
                 _ => self.simple(tree, cx, request)?,
             };
+            if let (Some(deleting), TxnOp::Create(create)) = (&mut multi.deleting, &op) {
+                deleting.on_created(&create.path);
+            }
             if self.growth.of_request() > growth_before {
                 multi.last_growing = multi.ops.len();
             }
@@ -110,7 +115,7 @@ impl Prep {
     }
 
     /// ClickHouse sends all ancestors of a path in one batch, including those that it would not touch without this operation.
-    /// In a batch, an existing node therefore needs no CREATE on its parent if the client can read it. Keeper requires CREATE.
+    /// In a batch, an existing node therefore needs no CREATE on its parent, unlike in Keeper. `exists` reveals as much.
     fn create_if_not_exists(
         &mut self,
         tree: &Tree,
@@ -119,36 +124,23 @@ impl Prep {
         is_batched: bool,
     ) -> Result<TxnOp, Code> {
         let path = create.path.filter(|_| !create.is_sequential()).ok_or(Code::BadArguments)?;
-        let created = self.create_in_multi(tree, cx, create);
-        let is_readable =
-            || self.lookup(tree, path).is_some_and(|node| cx.allow(tree, &node.state, perms::READ).is_ok());
-        match created {
+        match self.create_in_multi(tree, cx, create) {
             Err(Code::NodeExists) => Ok(TxnOp::no_change(path)),
-            Err(Code::NoAuth) if is_batched && is_readable() => Ok(TxnOp::no_change(path)),
+            Err(Code::NoAuth) if is_batched && self.lookup(tree, path).is_some() => Ok(TxnOp::no_change(path)),
             created => created,
         }
     }
 }
 
 impl PartialMulti {
-    /// Returns the state of the current request, which is a recursive delete of at most `limit` nodes.
-    fn subtree(&mut self, cx: &PrepContext<'_>, limit: u32) -> &mut SubtreeDelete {
-        if self.subtrees.last().is_none_or(|(at, _)| *at < self.ops.len()) {
-            let bytes_max = cx.settings.request_len_max.saturating_sub(cx.frame.map_or(0, Bytes::len));
-            let bytes_left = self.subtrees.last().map_or(bytes_max, |(_, previous)| previous.bytes_left());
-            self.subtrees.push((self.ops.len(), SubtreeDelete::new(limit, bytes_left)));
-        }
-        &mut self.subtrees.last_mut().expect("it was just added").1
-    }
-
     fn into_success(self) -> TxnOp {
         if self.subtrees.is_empty() {
             return TxnOp::Multi(self.ops);
         }
         let (mut ops, mut subtrees) = (Vec::new(), self.subtrees.into_iter().peekable());
         for (at, op) in self.ops.into_iter().enumerate() {
-            if let Some((_, subtree)) = subtrees.next_if(|(request, _)| *request == at) {
-                ops.extend(subtree.into_deletes());
+            if let Some((_, deletes)) = subtrees.next_if(|(request, _)| *request == at) {
+                ops.extend(deletes);
             }
             ops.push(op);
         }
@@ -163,6 +155,13 @@ impl PartialMulti {
         self.ops.resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
         TxnOp::Multi(self.ops)
     }
+}
+
+/// Returns the path of the recursive delete, unless there are several.
+fn only_root<'a>(requests: &[Request<'a>]) -> Option<&'a str> {
+    let mut roots =
+        requests.iter().filter_map(|it| if let Request::RemoveRecursive { path, .. } = it { *path } else { None });
+    roots.next().filter(|_| roots.next().is_none())
 }
 
 /// Returns whether `request` is allowed in a multi. A create must also have valid flags.

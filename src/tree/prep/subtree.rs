@@ -7,8 +7,11 @@
 //! two steps cannot change that.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
+
+use bytes::Bytes;
 
 use super::node::valid;
 use super::{Prep, PrepContext, check_safe_for_java, is_special};
@@ -20,49 +23,53 @@ use crate::txn::TxnOp;
 
 /// The encoded length of a delete in a multi, without its path.
 const DELETE_BYTES: usize = 12;
-/// The number of changes in the overlay whose scan counts as one step.
+/// The number of nodes in the overlay whose scan counts as one step.
 const SCANNED_PER_STEP: usize = 64;
 
-/// A recursive delete that is being prepared.
+/// The recursive deletes of one multi, which are prepared one after another.
 #[derive(Debug)]
-pub(super) struct SubtreeDelete {
-    /// The nodes that are found but not deleted yet. The last one is visited next.
+pub(super) struct SubtreeDeletes {
+    /// The nodes that may be only in the overlay. It is scanned once, however many recursive deletes the multi has.
+    pending: BTreeSet<Box<str>>,
+    /// The nodes of the current subtree that are found but not deleted yet. The last one is visited next.
     found: Vec<Box<str>>,
-    deleted: Vec<Box<str>>,
+    deleted: Vec<TxnOp>,
     nodes_left: u32,
     bytes_left: usize,
 }
 
-impl SubtreeDelete {
-    pub(super) fn new(nodes_left: u32, bytes_left: usize) -> SubtreeDelete {
-        SubtreeDelete { found: Vec::new(), deleted: Vec::new(), nodes_left, bytes_left }
+impl SubtreeDeletes {
+    /// Prepares for subtrees whose paths all start with `prefix`.
+    pub(super) fn new(prep: &Prep, cx: &PrepContext<'_>, prefix: &str, steps: &mut usize) -> SubtreeDeletes {
+        let pending: BTreeSet<_> = prep.overlay.existing(prefix).map(Box::from).collect();
+        *steps = steps.saturating_sub(pending.len() + prep.overlay.len() / SCANNED_PER_STEP);
+        let bytes_left = cx.settings.request_len_max.saturating_sub(cx.frame.map_or(0, Bytes::len));
+        SubtreeDeletes { pending, found: Vec::new(), deleted: Vec::new(), nodes_left: 0, bytes_left }
     }
 
-    pub(super) fn bytes_left(&self) -> usize {
-        self.bytes_left
+    /// Called when the multi creates a node.
+    pub(super) fn on_created(&mut self, path: &str) {
+        self.pending.insert(path.into());
     }
 
-    /// Deletes nodes at and below `root` until `steps` run out. Returns whether none is left.
+    /// Begins or continues to delete at most `limit` nodes at and below `root`. Returns the deletes, unless `steps` run out.
     pub(super) fn advance(
         &mut self,
         prep: &mut Prep,
         tree: &Tree,
         cx: &PrepContext<'_>,
-        root: &str,
+        (root, limit): (&str, u32),
         steps: &mut usize,
-    ) -> Result<bool, Code> {
+    ) -> Result<Option<Vec<TxnOp>>, Code> {
         if self.found.is_empty() {
+            self.nodes_left = limit;
             self.begin(prep, tree, cx, root, steps)?;
         }
         while let Some(path) = self.found.pop_if(|_| *steps > 0) {
             *steps -= 1;
             self.visit(prep, tree, cx, path, steps)?;
         }
-        Ok(self.found.is_empty())
-    }
-
-    pub(super) fn into_deletes(self) -> impl Iterator<Item = TxnOp> {
-        self.deleted.into_iter().map(|path| TxnOp::Delete { path })
+        Ok(self.found.is_empty().then(|| core::mem::take(&mut self.deleted)))
     }
 
     /// Finds the root and its descendants in the overlay.
@@ -76,17 +83,19 @@ impl SubtreeDelete {
     ) -> Result<(), Code> {
         cx.standing.check()?;
         let root = valid(Some(root).filter(|root| !is_special(root)))?;
-        let Some(node) = prep.lookup(tree, root) else { return Ok(()) };
+        let exists = |path: &str| prep.overlay.exists(tree, path, tree.hash_of(path));
+        if !exists(root) {
+            return Ok(());
+        }
         let parent = prep.lookup(tree, crate::path::split(root).0).expect("a node has a parent");
         cx.allow(tree, &parent.state, perms::DELETE)?;
         self.add(root.into(), steps)?;
-        if node.state.child_count == 0 {
-            return Ok(());
-        }
-        *steps = steps.saturating_sub(prep.overlay.len() / SCANNED_PER_STEP);
-        prep.overlay.descendants(root).try_for_each(|path| self.add(path.into(), steps))?;
-        self.found.sort_unstable();
-        Ok(())
+        // At most as many descendants are already deleted as the overlay has nodes.
+        self.check_room(root, tree.get(root).map_or(0, |it| it.descendant_count().saturating_sub(prep.overlay.len())))?;
+        // "0" is the character after "/".
+        let below = Box::from(format!("{root}/"))..Box::from(format!("{root}0"));
+        let pending: Vec<_> = self.pending.extract_if(below, |_| true).filter(|path| exists(path)).collect();
+        pending.into_iter().try_for_each(|path| self.add(path, steps))
     }
 
     /// Deletes a node, or finds its children if it has any.
@@ -105,12 +114,10 @@ impl SubtreeDelete {
             check_safe_for_java(tree, cx, &Request::Delete { path: Some(&path), version: -1 })?;
             let parent = prep.lookup(tree, crate::path::split(&path).0).expect("a node has a parent");
             prep.record_delete(tree, cx, parent, node);
-            self.deleted.push(path);
+            self.deleted.push(TxnOp::Delete { path });
             return Ok(());
         }
-        if child_count > self.nodes_left || child_count as usize * (DELETE_BYTES + path.len()) > self.bytes_left {
-            return Err(Code::NotEmpty);
-        }
+        self.check_room(&path, child_count as usize)?;
         self.found.push(path.clone());
         let (names, before) = (tree.get(&path).expect("its children are in the tree").children(), self.nodes_left);
         for child in names.map(|name| format!("{path}/{name}")) {
@@ -120,6 +127,12 @@ impl SubtreeDelete {
         }
         assert_eq!(before - self.nodes_left, child_count, "the tree has all remaining children");
         Ok(())
+    }
+
+    /// Fails early if `count` nodes below `path` cannot be within the limits.
+    fn check_room(&self, path: &str, count: usize) -> Result<(), Code> {
+        let may_fit = count <= self.nodes_left as usize && count * (DELETE_BYTES + path.len()) <= self.bytes_left;
+        if may_fit { Ok(()) } else { Err(Code::NotEmpty) }
     }
 
     /// Adds a node to delete, unless that exceeds a limit.

@@ -3,7 +3,8 @@
 //! Invariant: a state with the number `n` is that before the node's first change after view `n` was opened. A view therefore
 //! sees the first state whose number is not below its own, or else the current one.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use core::ops::Bound;
 
@@ -27,7 +28,8 @@ pub(crate) struct SavedNode {
 /// The open views, and the saved states. `None` means that the node did not exist.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SavedNodes {
-    open: BTreeSet<u64>,
+    /// Each view, with a prefix of all paths that it reads.
+    open: BTreeMap<u64, Box<[u8]>>,
     newest: u64,
     by_path: BTreeMap<Arc<str>, VecDeque<(u64, Option<SavedNode>)>>,
     /// The number, path and memory of each state, oldest first.
@@ -57,7 +59,8 @@ impl SavedNodes {
 
     /// Whether an open view reads the node at `path` from the current tree.
     pub(crate) fn needs(&self, path: &str) -> bool {
-        self.open.last().is_some_and(|view| self.get(*view, path).is_none())
+        let newest = self.open.iter().rfind(|(_, prefix)| path.as_bytes().starts_with(prefix));
+        newest.is_some_and(|(view, _)| self.get(*view, path).is_none())
     }
 
     pub(crate) fn save(&mut self, path: &str, node: Option<SavedNode>) {
@@ -69,13 +72,17 @@ impl SavedNodes {
 
     pub(super) fn open(&mut self) -> u64 {
         self.newest += 1;
-        self.open.insert(self.newest);
+        self.open.insert(self.newest, Box::default());
         self.newest
+    }
+
+    pub(super) fn narrow(&mut self, view: u64, prefix: &[u8]) {
+        self.open.entry(view).and_modify(|own| *own = prefix.into());
     }
 
     pub(super) fn close(&mut self, view: u64) {
         self.open.remove(&view);
-        let Some(&oldest) = self.open.first() else {
+        let Some(&oldest) = self.open.keys().next() else {
             *self = SavedNodes { newest: self.newest, ..SavedNodes::default() };
             return;
         };

@@ -55,6 +55,17 @@ fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
     }
 }
 
+/// Regression: each recursive delete scanned the overlay, so one multi could occupy the leader until sessions expired.
+#[test]
+fn many_subtrees_take_linear_work() {
+    let paths: Vec<_> = (0..2000).map(|number| (format!("/{number}"), format!("/{number}/child"))).collect();
+    let multi = paths.iter().flat_map(|(root, child)| [create(root), create(child), remove(root, 2)]).collect();
+    let mut server = Server::new();
+    server.zxid = server.zxid.next().unwrap();
+    let txn = server.prepare_slice(&Request::Multi(multi), 5 * paths.len()).unwrap();
+    assert!(matches!(txn.op, TxnOp::Multi(ops) if ops.len() == 5 * paths.len()));
+}
+
 proptest! {
     /// The name `a-` sorts between `a` and its children.
     #[test]
