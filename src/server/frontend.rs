@@ -28,6 +28,7 @@ pub mod inspect;
 mod output;
 pub mod pipeline;
 pub mod read;
+mod recursive_delete;
 pub mod reply;
 mod responder;
 pub mod resume;

@@ -22,7 +22,7 @@ impl ProxyExtensions {
         frame
     }
 
-    /// Returns what a proxy's handshake says about its client.
+    /// Returns the client's extensions from a proxy's handshake.
     pub fn of_client(frame: &[u8]) -> Option<Extensions> {
         let at = ProxyHello::LEN_MIN + ProxyMove::find(frame).map_or(0, |_| ProxyMove::LEN_MIN);
         Self::read(after_marker::<ConnectRequest<'_>>(frame), at)

@@ -49,7 +49,7 @@ pub(super) const KEYS: &[Key] = &[
     key("ringkeeper.rebalanceRate", Own, int(0, 100_000, "connections per second"), "0")
         .about("Rebalances continuously: a member with more than its share of connections closes them at this rate; 0 disables it."),
     key("ringkeeper.keeperExtensions", Own, ValueKind::Word(&["off", "reads", "all"], false), "reads").about(
-        "Which of ClickHouse Keeper's extensions are offered to ClickHouse. Use `all` once no member runs ZooKeeper.",
+        "Which of ClickHouse Keeper's extensions are offered to ClickHouse. Use `all` once every member supports them.",
     ),
     unset("ringkeeper.proxyProtocolPort", Own, int(0, 65_535, "0 means not set")).about(
         "A further client port, on the same addresses, whose connections start with a PROXY protocol version 2 header.",

@@ -36,7 +36,7 @@ use super::responder::Responder;
 use super::resume::ring::ResultRing;
 use super::throttle::{self, HandshakeBucket};
 use super::{ReaderAction, control, extensions, four_letter, handshake, read, rewatch};
-use crate::mailbox::messages::{ReplyTo, ToReplica, Write};
+use crate::mailbox::messages::{ReplyTo, ToReplica};
 
 /// Maximum length of a connection's first frame. A ConnectRequest has 45 bytes, and a client without a session should
 /// get no more memory than it needs.
@@ -145,7 +145,7 @@ impl Dispatcher<'_> {
             Ok(None) => Some(self.receive_more(inbox, *pass)),
             Err(error) if is_first => self.reject_protocol(error.raw.to_be_bytes()),
             Err(error) => {
-                tracing::warn!(peer = %self.client.conn.peer(), %error, "closing a connection that sent an invalid frame length (the limit is jute.maxbuffer)");
+                tracing::warn!(peer = %self.client.conn.peer(), %error, "closing a connection that sent an invalid frame length; raise jute.maxbuffer or send less at once, in ClickHouse with a lower max_block_size");
                 Some(ReaderAction::Close)
             }
         }
@@ -286,19 +286,7 @@ impl Dispatcher<'_> {
         {
             return client.reply_code(turn, 0, code.to_i32());
         }
-        let body = self.intake.copier.body(frame, HEADER_LEN);
-        let RequestContext { extension, received, .. } = request;
-        let len = body.len() + extension.map_or(0, |op| extensions::expansion_bytes(op, &body));
-        let (reply_to, session) = (client.submit(request, len), client.conn.session);
-        if extension.is_some() || (op == OpCode::Multi && client.context.mode != Mode::Standalone) {
-            client.conn.pipeline.keep_multi(&body);
-        }
-        let (cxid, identities) = (Xid::new(request.xid), Arc::clone(&client.conn.identities));
-        let write = Write { reply_to, session, cxid, op, extension, body, identities, received };
-        if client.context.settings.audit.is_some() {
-            client.output.audit.remember(&write, client.conn.peer().ip());
-        }
-        client.context.to_replica.post(ToReplica::Write(write));
+        client.submit_write(request, self.intake.copier.body(frame, HEADER_LEN), true);
     }
 
     /// Sends a sync through the replica, so that later reads see every write that another frontend has acknowledged.

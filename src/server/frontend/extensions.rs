@@ -6,16 +6,12 @@
 use std::sync::atomic::Ordering;
 
 use output::log_throttle::LogThrottle;
-use proto::keeper::{Extensions, KeeperOp, WriteOp};
+use proto::keeper::Extensions;
 
 use super::connection::Conn;
 use super::connection::table::ConnTable;
 use super::context::Context;
 use super::responder::Responder;
-
-/// The assumed size of one delete in a transaction, and the most that is assumed for one request.
-const DELETE_BYTES: usize = 128;
-const DELETES_MAX_BYTES: usize = 1 << 20;
 
 /// Returns the extensions that a new connection can have.
 pub fn offered(context: &Context) -> Extensions {
@@ -29,8 +25,8 @@ pub fn grant(Responder { conn, context, now, .. }: &mut Responder<'_>, path: &st
         if warnings.on_failed("extensions", path, now.monotonic) {
             tracing::warn!(
                 path, peer = %conn.peer(),
-                "an ordinary znode hides ringkeeper.keeperExtensions, and ClickHouse fails if it announces any; delete it \
-                 if it was copied from ClickHouse Keeper"
+                "an ordinary znode hides the feature flags, so ClickHouse may send requests that fail; delete that \
+                 znode if it was copied from ClickHouse Keeper"
             );
         }
     } else if let Some((extensions, _)) = offered(context).announcement(path) {
@@ -50,13 +46,4 @@ pub fn close_unsupported(conns: &mut ConnTable, context: &Context) {
             );
         }
     }
-}
-
-/// Estimates what the recursive deletes of a write add to its transaction, in bytes. Backpressure counts this too, or a burst of
-/// short requests could occupy the leader for seconds.
-pub fn expansion_bytes(op: KeeperOp, body: &[u8]) -> usize {
-    let nodes =
-        |write: WriteOp<'_>| if let WriteOp::RemoveRecursive { limit, .. } = write { limit as usize } else { 0 };
-    let nodes: usize = WriteOp::decode_all(op, body).into_iter().flatten().map(nodes).sum();
-    nodes.saturating_mul(DELETE_BYTES).min(DELETES_MAX_BYTES)
 }

@@ -73,6 +73,13 @@ pub(crate) enum Answer {
     Record(Bytes),
 }
 
+/// The body of a multi whose reply depends on it.
+pub(crate) struct KeptMulti {
+    pub body: Bytes,
+    /// The replica has a batch that prunes this request's subtree, instead of the request.
+    pub is_pruning: bool,
+}
+
 /// The requests of one connection.
 pub(crate) struct Pipeline {
     entries: VecDeque<Entry>,
@@ -96,7 +103,7 @@ struct Entry {
 /// What a request waits for.
 enum Wait {
     /// The replica's result for this id: a transaction, a rejection or a session. A multi may keep its body.
-    Result(u32, Option<Bytes>),
+    Result(u32, Option<KeptMulti>),
     /// The replica's report that it has delivered all earlier commits. The sync then becomes a read.
     Sync(u32, Bytes),
     /// Only the requests before it.
@@ -127,12 +134,15 @@ impl Pipeline {
         self.backlog
     }
 
-    /// Whether the next request may start. None may while a control request is unanswered, so that no write overtakes it.
+    /// Whether the next request may start. None may during a control request or pruning, which no write may overtake.
     #[inline]
     pub fn may_start(&self, waits_for_long_reads: impl FnOnce() -> bool) -> bool {
-        let is_control = |last: &Entry| last.request.op.is_none() && matches!(last.wait, Wait::Result(..));
+        let is_exclusive = |last: &Entry| match &last.wait {
+            Wait::Result(_, kept) => last.request.op.is_none() || kept.as_ref().is_some_and(|kept| kept.is_pruning),
+            _ => false,
+        };
         let must_wait =
-            self.entries.back().is_some_and(is_control) || (self.backlog.long_reads > 0 && waits_for_long_reads());
+            self.entries.back().is_some_and(is_exclusive) || (self.backlog.long_reads > 0 && waits_for_long_reads());
         self.entries.len() < LEN_MAX && !must_wait
     }
 
@@ -156,16 +166,16 @@ impl Pipeline {
         self.last_id
     }
 
-    /// Keeps the body of the multi that was just submitted, because its reply depends on it.
-    pub fn keep_multi(&mut self, body: &Bytes) {
+    /// Keeps the body of the multi that was just submitted.
+    pub fn keep_multi(&mut self, kept: KeptMulti) {
         if let Some(Entry { wait: Wait::Result(_, multi), .. }) = self.entries.back_mut() {
-            *multi = Some(body.clone());
+            *multi = Some(kept);
         }
     }
 
     /// Takes the body of the oldest request, if it was kept.
     #[inline]
-    pub fn take_multi(&mut self) -> Option<Bytes> {
+    pub fn take_multi(&mut self) -> Option<KeptMulti> {
         if let Wait::Result(_, multi) = &mut self.entries.front_mut()?.wait { multi.take() } else { None }
     }
 
@@ -218,7 +228,7 @@ impl Pipeline {
         Some((turn, answer))
     }
 
-    /// Ends a turn, because its reply is in the outbox.
+    /// Ends a turn, because its reply is in the outbox, or because its request is the only one and is submitted again.
     #[inline]
     pub fn end(&mut self, Turn(request): Turn) -> RequestContext {
         assert!(std::mem::take(&mut self.is_answering), "the turn belongs to another connection");

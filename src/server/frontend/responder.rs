@@ -7,6 +7,10 @@
 pub mod long;
 pub mod stats;
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ids::Xid;
 use metrics::{Counter, Metrics};
 use net::buffer::ReplyFrame;
 use proto::jute::Record as _;
@@ -14,6 +18,7 @@ use proto::opcode::OpCode;
 use proto::record::{ReplyHeader, SaslResponse};
 use runtime::clock::Now;
 use runtime::work;
+use status::roles::Mode;
 use tree::acl::Identity;
 use tree::apply::OpResult;
 use tree::code::Code;
@@ -24,12 +29,13 @@ use super::connection::client_link::ClientLink;
 use super::connection::{Conn, op_letters};
 use super::context::Context;
 use super::output::Output;
-use super::pipeline::{Answer, RequestContext, Turn};
+use super::pipeline::{Answer, KeptMulti, RequestContext, Turn};
 use super::read::{Reading, TreeView, Unanswered};
+use super::recursive_delete::{KeeperWrite, pruning_cxid};
 use super::reply::{encode_result, keeper_reply, restore_create2};
 use super::sizes::is_long_list;
 use super::watching::watcher;
-use crate::mailbox::messages::{Committed, ReplyTo};
+use crate::mailbox::messages::{Committed, ReplyTo, ToReplica, Write};
 use long::LongReplies;
 use stats::ReplyStats;
 
@@ -55,6 +61,32 @@ impl Responder<'_> {
     pub fn submit(&mut self, request: RequestContext, body_len: usize) -> ReplyTo {
         let request_id = self.conn.pipeline.submit(request, body_len, self.context.settings.is_large(body_len));
         ReplyTo { origin: self.context.origin(self.conn.id), request_id }
+    }
+
+    /// Adds a write to the pipeline. The replica gets the write, or a batch that prunes its subtree.
+    #[inline]
+    pub fn submit_write(&mut self, request: RequestContext, body: Bytes, may_prune: bool) {
+        let (Context { settings, tree, mode, .. }, identities) = (self.context, Arc::clone(&self.conn.identities));
+        let (expansion_bytes, batch) = request.extension.map_or((0, None), |op| {
+            let view = TreeView { tree: &tree.borrow(), schemes: &settings.schemes, identities: &identities };
+            let (write, room_bytes) =
+                (KeeperWrite::new(op, &body), settings.frame_len_max_bytes.saturating_sub(body.len()));
+            (write.expansion_bytes(), may_prune.then(|| write.next_batch(view, room_bytes)).flatten())
+        });
+        let (reply_to, op) = (self.submit(request, body.len() + expansion_bytes), request.op.expect("it is a write"));
+        if request.extension.is_some() || (op == OpCode::Multi && *mode != Mode::Standalone) {
+            self.conn.pipeline.keep_multi(KeptMulti { body: body.clone(), is_pruning: batch.is_some() });
+        }
+        let (cxid, extension, body) = match batch {
+            Some(batch) => (pruning_cxid(request.xid), None, batch),
+            None => (Xid::new(request.xid), request.extension, body),
+        };
+        let (session, received) = (self.conn.session, request.received);
+        let write = Write { reply_to, session, cxid, op, extension, body, identities, received };
+        if settings.audit.is_some() {
+            self.output.audit.remember(&write, self.conn.peer().ip());
+        }
+        self.context.to_replica.post(ToReplica::Write(write));
     }
 
     /// Rejects a new request in its turn.
@@ -131,7 +163,10 @@ impl Responder<'_> {
 
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
-        let body = self.conn.pipeline.take_multi();
+        let body = match self.conn.pipeline.take_multi() {
+            Some(KeptMulti { body, is_pruning: true }) => return self.on_pruned(request_id, body, result),
+            kept => kept.map(|kept| kept.body),
+        };
         let restored = body.as_ref().and_then(|body| restore_create2(result, body));
         let result = restored.as_ref().unwrap_or(result);
         if let Some(turn) = self.conn.pipeline.on_committed(request_id) {
@@ -219,6 +254,16 @@ impl Responder<'_> {
         self.conn.link.outbox().raw_shared(text.into());
         self.output.on_reply(self.conn.id);
         self.conn.finish();
+    }
+
+    /// Continues a recursive delete after one of its batches.
+    fn on_pruned(&mut self, request_id: u32, body: Bytes, batch: &OpResult<'_>) {
+        let turn = self.conn.pipeline.on_committed(request_id).expect("it is the oldest request");
+        let request = self.conn.pipeline.end(turn);
+        if !self.conn.link.is_closed() {
+            let may_prune = request.extension.is_some_and(|op| KeeperWrite::new(op, &body).may_prune_after(batch));
+            self.submit_write(request, body, may_prune);
+        }
     }
 
     /// Replies with the record that `build` writes after the header.

@@ -119,6 +119,8 @@ pub struct PendingMultiRead {
     /// The number of further reads that the metrics already include.
     recorded: usize,
     slices: usize,
+    /// The common prefix of the paths so far. A slow client keeps only such nodes in memory.
+    prefix: Option<Vec<u8>>,
     pass: Pass,
     /// The results that have been neither sent nor discarded.
     answer: ChunkedReply,
@@ -145,7 +147,18 @@ impl PendingMultiRead {
         xid: Option<i32>,
     ) -> PendingMultiRead {
         let (body, pass, answer) = (Bytes::copy_from_slice(body), Pass::Buffering { xid }, ChunkedReply::default());
-        PendingMultiRead { point, listing: None, body, extensions, read_bytes: 0, recorded, slices: 0, pass, answer }
+        PendingMultiRead {
+            point,
+            listing: None,
+            body,
+            extensions,
+            read_bytes: 0,
+            recorded,
+            slices: 0,
+            prefix: None,
+            pass,
+            answer,
+        }
     }
 
     /// Returns the memory used so far, in bytes.
@@ -153,9 +166,13 @@ impl PendingMultiRead {
         self.body.len() + self.answer.held_bytes() + self.listing.as_ref().map_or(0, PendingListing::held_bytes)
     }
 
-    /// Returns the length of the reply as far as it is known, unless the reply is buffered.
+    pub(crate) fn is_buffered(&self) -> bool {
+        matches!(self.pass, Pass::Buffering { .. })
+    }
+
+    /// Returns the length of the reply, once it is being streamed.
     pub(crate) fn streamed_len(&self) -> Option<usize> {
-        if let Pass::Measuring { len, .. } | Pass::Streaming { len, .. } = self.pass { Some(len) } else { None }
+        if let Pass::Streaming { len, .. } = self.pass { Some(len) } else { None }
     }
 
     /// Writes one slice. Returns false when the reply is complete, and an error if it is too long or the request is malformed.
@@ -222,8 +239,11 @@ impl PendingMultiRead {
         for _ in 0..slice_len(SLICE_READS) {
             let Some(op) = ReadOp::next(&mut reader, self.extensions).map_err(|_| Code::MarshallingError)? else {
                 encode_multi_end(&mut self.answer.writer());
+                tree.narrow_view(self.point.view, self.prefix.as_deref().unwrap_or_default());
                 return Ok(false);
             };
+            let prefix = self.prefix.get_or_insert_with(|| op.path.as_bytes().into());
+            prefix.truncate(op.path.bytes().zip(&*prefix).take_while(|(one, other)| one == *other).count());
             if self.answer.len_bytes() >= end
                 || !self.read(&op, tree, schemes, (self.recorded == 0).then_some(&mut *traffic))
             {

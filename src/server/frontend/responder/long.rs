@@ -27,6 +27,8 @@ use crate::mailbox::messages::ConnId;
 
 /// The units of work for one slice of a long reply.
 const STEP_UNITS: u64 = 128;
+/// The most slices of a multiRead that are written without a pause: about 100 ms, which is safe for heartbeats.
+const HURRIED_SLICES_MAX: usize = 512;
 
 /// The connections that have a long reply, oldest first.
 #[derive(Default)]
@@ -88,21 +90,27 @@ impl Responder<'_> {
         }
     }
 
-    /// Writes the rest of the long reply without a pause. A streamed one cannot be hurried, so its connection is closed.
+    /// Ends the long reply without a pause. A multiRead that would take too long fails instead.
     pub fn complete_long_reply(&mut self) {
-        let mut has_more = Ok(true);
-        while has_more == Ok(true) {
-            if self.is_streaming() {
-                tracing::warn!(
-                    peer = %self.conn.peer(), session = %self.conn.session,
-                    "closing a connection because too much data has changed during its multiRead; raise \
-                     ringkeeper.connectionMemoryMb, or lower ClickHouse's max_block_size"
-                );
-                self.conn.close();
+        for slices in 0.. {
+            if let Some(LongReply::MultiRead(reads)) = self.conn.pipeline.long_reply()
+                && (!reads.is_buffered() || slices == HURRIED_SLICES_MAX)
+            {
+                break;
             }
-            has_more = self.write_slice();
+            if let last @ (Ok(false) | Err(_)) = self.write_slice() {
+                return self.end_long_reply(last.err());
+            }
         }
-        self.end_long_reply(has_more.err());
+        tracing::warn!(
+            peer = %self.conn.peer(), session = %self.conn.session,
+            "a multiRead fails because too much data has changed meanwhile; read less at once, or raise \
+             ringkeeper.connectionMemoryMb"
+        );
+        if self.is_streaming() {
+            self.conn.close();
+        }
+        self.end_long_reply(Some(Code::MarshallingError));
     }
 
     pub(super) fn begin_listing(&mut self, turn: Turn, path: &str, kind: ReadKind, identities: &[Identity]) {

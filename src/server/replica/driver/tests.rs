@@ -422,6 +422,7 @@ impl Harness {
             let (cxid, identities, reply_to) =
                 (Xid::new(cxid), Arc::from([]), ReplyTo { origin: conn(slot), ..reply_to });
             ToReplica::Write(Write {
+                extension: None,
                 reply_to,
                 session: SESSION,
                 cxid,

@@ -13,6 +13,9 @@ use tree::acl::Identity;
 use super::{Leading, RequestSource};
 use crate::mailbox::messages::ReplyTo;
 
+/// Each slice decodes the request again. A long request gets longer slices, so that this does not dominate.
+const DECODED_BYTES_PER_STEP: usize = 64;
+
 /// A write that needs another slice.
 pub(super) struct SlicedWrite {
     op: KeeperOp,
@@ -48,7 +51,7 @@ impl Leading<'_> {
 
     /// Prepares one slice, and returns whether the write is ordered.
     fn step(&mut self, op: KeeperOp, body: &[u8], source: &RequestSource<'_>, time: Millis) -> bool {
-        let steps = work::slice_len(work::SLICE_UNITS as usize);
+        let steps = work::slice_len((work::SLICE_UNITS as usize).max(body.len() / DECODED_BYTES_PER_STEP));
         let mut steps_left = steps;
         let is_ordered =
             with_keeper_write(op, body, |request| self.order_slice(request, source, time, &mut steps_left));
