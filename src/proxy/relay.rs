@@ -199,9 +199,6 @@ impl Relay {
 
     fn receive_from_member(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
         if std::mem::take(&mut self.sockets.was_disconnected) {
-            if self.streamed_reply.is_some() {
-                return Err(End::Abort(Some(Rejection::ReplyLength)));
-            }
             (self.from_member, self.long_reply) = (self.sockets.worker.inbox(), None);
         }
         let is_waiting = self.long_reply.as_ref().is_some_and(|reply| reply.rest.is_waiting);
@@ -271,12 +268,13 @@ impl Relay {
             let Some(mut reply) = self.streamed_reply.take().or_else(next) else {
                 return self.from_member.bytes().len() >= HEADER_LEN + REPLY_HEADER_LEN;
             };
+            self.session.on_streamed_part(now);
             if !reply.pass_on(&mut self.from_member, &self.sockets) {
                 self.streamed_reply = Some(reply);
                 break;
             }
             self.sockets.is_reply_sent = true;
-            self.with_session(now, |session, cx| session.on_member_frame(&encode(&reply.header), cx));
+            self.with_session(now, |session, cx| session.on_streamed(reply.header, cx));
             self.sockets.is_reply_sent = false;
         }
         false

@@ -15,7 +15,7 @@ pub enum Discovery {
     /// The client can still ask for them.
     Open,
     /// It has asked with this xid. Its later requests wait for the reply.
-    Asked(i32),
+    Pending(i32),
     Decided(Extensions),
 }
 
@@ -34,14 +34,14 @@ impl Discovery {
         {
             *self = match FirstRequest::new(xid, OpCode::from_wire(op), &frame[REQUEST_HEADER_LEN..]) {
                 FirstRequest::Preliminary => Discovery::Open,
-                FirstRequest::Discovery(_) => Discovery::Asked(xid),
+                FirstRequest::Discovery(_) => Discovery::Pending(xid),
                 FirstRequest::Other => Discovery::Decided(Extensions::Off),
             };
         }
     }
 
     pub fn on_reply(&mut self, xid: i32, record: &[u8]) {
-        if matches!(*self, Discovery::Asked(asked) if asked == xid) {
+        if matches!(*self, Discovery::Pending(pending) if pending == xid) {
             *self = Discovery::Decided(Extensions::announced_by(record));
         }
     }

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use ids::Millis;
-use proto::jute::decode;
+use proto::jute::{decode, encode};
 use proto::keeper::Extensions;
 use proto::opcode::OpCode;
 use proto::record::{ReplyHeader, RequestHeader, xid};
@@ -79,6 +79,8 @@ pub struct Session {
     has_stray_handshake: bool,
     /// Whether the client's next frame has been told to wait.
     is_holding_frame: bool,
+    /// Whether the client has part of a reply, so that the session cannot move.
+    is_streaming: bool,
     /// When the session next asks whether it should move to even out the load.
     reconsider_at: Millis,
 }
@@ -100,6 +102,7 @@ impl Session {
             waiting_since: now,
             has_stray_handshake: false,
             is_holding_frame: false,
+            is_streaming: false,
             reconsider_at: now,
         }
     }
@@ -141,6 +144,19 @@ impl Session {
             && self.requests.iter().next().map_or(self.portable.is_none(), is_multi_read)
     }
 
+    /// Called when the driver has sent part of such a reply. The wait for a member that has failed its check starts again.
+    pub(crate) fn on_streamed_part(&mut self, now: Millis) {
+        (self.is_streaming, self.waiting_since) = (true, now);
+        self.deadline = self.deadline.map(|_| now.plus(self.hold_ms()));
+    }
+
+    /// Called after the last part. The driver discards the header that this sends to the client.
+    pub(crate) fn on_streamed(&mut self, header: ReplyHeader, cx: &mut Context<'_>) {
+        self.is_streaming = false;
+        self.on_member_frame(&encode(&header), cx);
+        self.on_wake(cx);
+    }
+
     /// Removes the session from the pool, when its client connection has closed for any reason.
     pub fn end(self, pool: &mut Pool) {
         if let Some(name) = &self.member {
@@ -155,7 +171,7 @@ impl Session {
         }
         let offer = match self.phase {
             Phase::Accepted => self.open(frame, cx),
-            Phase::Forwarding if !matches!(self.discovery, Discovery::Asked(_)) => self.forward_request(frame, cx),
+            Phase::Forwarding if !matches!(self.discovery, Discovery::Pending(_)) => self.forward_request(frame, cx),
             _ => Offer::Later,
         };
         self.is_holding_frame = offer == Offer::Later;

@@ -73,7 +73,10 @@ impl Session {
     /// Returns why the session cannot move now.
     pub(super) fn obstacle(&self, cx: &Context<'_>) -> Option<CloseReason> {
         let Some(portable) = &self.portable else { return Some(CloseReason::NotMovable) };
-        if self.requests.iter().any(|request| is_set_watches(request.op)) || !self.requests.can_repeat() {
+        if self.is_streaming
+            || self.requests.iter().any(|request| is_set_watches(request.op))
+            || !self.requests.can_repeat()
+        {
             Some(CloseReason::NotMovable)
         } else if self.deadline.is_some_and(|deadline| cx.now >= deadline) {
             Some(CloseReason::TimedOut)
