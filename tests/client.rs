@@ -92,6 +92,11 @@ impl<S: Read + Write> Connection<S> {
         self.send(&frame(message));
     }
 
+    /// Returns the stream, for reading part of a frame.
+    pub fn stream(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
     /// Reads the next frame, or reports that the connection closed or the read timed out.
     pub fn receive(&mut self) -> Received {
         let mut length = [0; 4];

@@ -1,0 +1,124 @@
+//! CheckNotExists, CreateIfNotExists and RemoveRecursive, alone and in a multi.
+
+use super::*;
+
+fn path(path: &str) -> Vec<u8> {
+    Writer::new().string(path).done()
+}
+
+/// Runs a multi with every kind of result, and one that fails.
+pub fn check_multis(session: &mut Session) {
+    add_children(session, "/m", 3000);
+    let failing =
+        [numbered(REMOVE_RECURSIVE, "/m", 3001), numbered(CHECK_NOT_EXISTS, "/", -1), numbered(opcode::CHECK, "/", -1)];
+    assert_eq!(
+        session.call(opcode::MULTI, &batch(failing)),
+        Ok(errors(&[0, code::NODE_EXISTS, code::RUNTIME_INCONSISTENCY]))
+    );
+
+    let ops = [
+        (create(CREATE_IF_NOT_EXISTS, "/m", 0), path("/m")),
+        (create(CREATE_IF_NOT_EXISTS, "/m/0/new", EPHEMERAL), path("/m/0/new")),
+        (numbered(opcode::DELETE, "/m/1", -1), Vec::new()),
+        (numbered(REMOVE_RECURSIVE, "/m", 3001), Vec::new()),
+        (numbered(CHECK_NOT_EXISTS, "/m/0", -1), Vec::new()),
+        (create(opcode::CREATE, "/m", 0), path("/m")),
+        (numbered(opcode::DELETE, "/m", 0), Vec::new()),
+    ];
+    let expected = batch(ops.clone().map(|((op, _), result)| (op, result)));
+    assert_eq!(session.call(opcode::MULTI, &batch(ops.map(|(request, _)| request))), Ok(expected));
+}
+
+#[test]
+fn a_multi_has_one_result_for_each_request() {
+    check_multis(&mut open(start(Settings::new()).address()));
+}
+
+#[test]
+fn single_writes_have_keepers_results_and_are_audited() {
+    let server = start(Settings::new().line("audit.enable", true).logged());
+    let mut session = open(server.address());
+    for (request, result) in [
+        (numbered(CHECK_NOT_EXISTS, "/a/b", 0), Ok(Vec::new())),
+        (numbered(REMOVE_RECURSIVE, "/a/b", 0), Ok(Vec::new())),
+        (create(CREATE_IF_NOT_EXISTS, "/a/b", 0), Err(code::NO_NODE)),
+        (create(CREATE_IF_NOT_EXISTS, "/a", 2), Err(code::BAD_ARGUMENTS)),
+        (create(CREATE_IF_NOT_EXISTS, "/a", 0), Ok(path("/a"))),
+        (create(CREATE_IF_NOT_EXISTS, "/a", EPHEMERAL), Ok(path("/a"))),
+        (create(CREATE_IF_NOT_EXISTS, "/a/b", 0), Ok(path("/a/b"))),
+        (numbered(CHECK_NOT_EXISTS, "/a", 0), Err(code::NODE_EXISTS)),
+        (numbered(CHECK_NOT_EXISTS, "/a", 1), Ok(Vec::new())),
+        ((REMOVE_RECURSIVE, path("/a")), Err(code::MARSHALLING_ERROR)),
+        (numbered(REMOVE_RECURSIVE, "/a", 1), Err(code::NOT_EMPTY)),
+        (numbered(REMOVE_RECURSIVE, "/a", -1), Ok(Vec::new())),
+    ] {
+        assert_eq!(call(&mut session, request.clone()), result, "{request:?}");
+    }
+    server.wait_for_log("operation=delete\tznode=/a\tresult=success");
+    let log = server.log();
+    let successes = log.lines().filter(|line| line.contains("znode=") && line.contains("result=success"));
+    let changes = successes
+        .filter_map(|line| Some(line.split_once("operation=")?.1.split('\t').take(2).collect::<Vec<_>>().join(" ")));
+    assert_eq!(
+        changes.collect::<Vec<_>>(),
+        ["create znode=/a", "create znode=/a/b", "delete znode=/a/b", "delete znode=/a"]
+    );
+    assert!(log.contains("operation=delete\tznode=/a\tresult=failure"));
+}
+
+#[test]
+fn an_existing_ancestor_in_a_multi_needs_no_permission() {
+    let server = start(Settings::new());
+    let mut session = open(server.address());
+    add_children(&mut session, "/a", 1);
+    ["/", "/a"].into_iter().for_each(|path| set_permissions(&mut session, path, 0));
+    let mut create_all =
+        |paths: [&str; 3]| session.call(opcode::MULTI, &batch(paths.map(|it| create(CREATE_IF_NOT_EXISTS, it, 0))));
+    let allowed = ["/a", "/a/0", "/a/0/b"];
+    assert_eq!(create_all(allowed), Ok(batch(allowed.map(|it| (CREATE_IF_NOT_EXISTS, path(it))))));
+    assert_eq!(create_all(["/a", "/a/1", "/a/1/b"]), Ok(errors(&[0, code::NO_AUTH, code::RUNTIME_INCONSISTENCY])));
+    assert_eq!(call(&mut session, create(CREATE_IF_NOT_EXISTS, "/a", 0)), Err(code::NO_AUTH));
+}
+
+/// Regression: ClickHouse 25.8 got NOTEMPTY, reported the table as dropped, and its successor skipped all files.
+#[test]
+fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
+    let server = start(Settings::new().property("jute.maxbuffer", 8192));
+    let mut session = open(server.address());
+    add_children(&mut session, "/q", 0);
+    (0..20).for_each(|number| add_children(&mut session, &format!("/q/{number}"), 100));
+    let drop_if = |path, version| batch([numbered(opcode::CHECK, path, version), numbered(REMOVE_RECURSIVE, "/q", -1)]);
+    for (request, code) in [(drop_if("/q/19/0", 1), code::BAD_VERSION), (drop_if("/none", 0), code::NO_NODE)] {
+        assert_eq!(session.call(opcode::MULTI, &request), Ok(errors(&[code, code::RUNTIME_INCONSISTENCY])));
+    }
+    assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/q", 10_000)), Err(code::NOT_EMPTY));
+    assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/", -1)), Err(code::BAD_ARGUMENTS));
+    assert_eq!(session.call(opcode::GET_ALL_CHILDREN_NUMBER, &path("/q")), Ok(2020_i32.to_be_bytes().into()));
+
+    session.send(opcode::MULTI, &drop_if("/q/19/0", 0));
+    session.send(opcode::CREATE, &create(opcode::CREATE, "/q", 0).1);
+    let replies = [batch([opcode::CHECK, REMOVE_RECURSIVE].map(|op| (op, Vec::new()))), path("/q")];
+    assert_eq!([(); 2].map(|()| session.receive_reply().unwrap().body), replies);
+}
+
+#[test]
+fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() {
+    let mut server = start(Settings::new());
+    let mut session = open(server.address());
+    add_children(&mut session, "/t", 9998);
+    session.exists("/t", true).and_then(|_| session.exists("/t/5", true)).unwrap();
+    let requests = [
+        (create(opcode::CREATE, "/t/0/before", 0), 0),
+        (read(opcode::EXISTS, "/t/1"), 0),
+        (numbered(REMOVE_RECURSIVE, "/t", 10_000), 0),
+        (read(opcode::EXISTS, "/t/1"), code::NO_NODE),
+        (create(opcode::CREATE, "/t", 0), 0),
+    ];
+    for expected in requests.map(|((op, record), err)| (session.send(op, &record), err)) {
+        assert_eq!(session.receive_reply().map(|reply| (reply.xid, reply.err)), Ok(expected));
+    }
+    assert_eq!(session.events.iter().map(|event| &*event.path).collect::<Vec<_>>(), ["/t/5", "/t"]);
+    server.kill();
+    server.restart();
+    assert_eq!(open(server.address()).children("/t", false), Ok(Vec::new()));
+}
