@@ -48,14 +48,19 @@ impl Tree {
         self.saved.narrow(view.0, prefix);
     }
 
-    /// Closes a view if it is open, and frees what only it needed.
+    /// Closes a view if it is open.
     pub fn close_view(&mut self, view: ReadView) {
         self.saved.close(view.0);
     }
 
-    /// Returns the memory that the open views use. The caller bounds it by closing the oldest.
-    pub fn view_bytes(&self) -> usize {
-        self.saved.bytes()
+    /// Returns whether the caller must close a view to keep the memory of all within `limit_bytes`. At the limit, this frees what
+    /// closed views have left. That must gain a quarter, or it would be repeated after every write.
+    pub fn views_exceed(&mut self, limit_bytes: usize) -> bool {
+        if self.saved.bytes() <= limit_bytes {
+            return false;
+        }
+        self.saved.sweep();
+        self.saved.bytes() > limit_bytes / 4 * 3
     }
 
     /// Returns the node at `node_path` in an open view.

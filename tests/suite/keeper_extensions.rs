@@ -82,9 +82,13 @@ fn add_children(session: &mut Session, parent: &str, count: usize) {
     session.call(opcode::MULTI, &batch(paths.map(|path| create(opcode::CREATE, &path, 0)))).expect("it serves");
 }
 
-fn set_permissions(session: &mut Session, path: &str, permissions: i32) {
-    let request = Writer::new().string(path).int(1).int(permissions).string("world").string("anyone").int(-1);
-    session.call(opcode::SET_ACL, &request.done()).expect("the znode is open");
+/// Encodes a setACL that gives everyone these permissions.
+fn permissions(path: &str, bits: i32) -> Vec<u8> {
+    Writer::new().string(path).int(1).int(bits).string("world").string("anyone").int(-1).done()
+}
+
+fn set_permissions(session: &mut Session, path: &str, bits: i32) {
+    session.call(opcode::SET_ACL, &permissions(path, bits)).expect("the znode allows it");
 }
 
 #[test]

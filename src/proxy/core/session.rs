@@ -231,7 +231,9 @@ impl Session {
         if let Some(portable) = &mut self.portable
             && let Some((op, client_xid)) = trackable(frame, self.discovery.extensions())
         {
-            if !self.requests.admits(op, cx.pool.settings.pipelines_writes) {
+            // A move does not find the first transactions of a large recursive delete, which an earlier read must not see.
+            let pipelines_writes = cx.pool.settings.pipelines_writes && self.discovery.extensions() != Extensions::All;
+            if !self.requests.admits(op, pipelines_writes) {
                 return Offer::Later;
             }
             // The last reply to a quiet client may be older than the members' history.

@@ -32,6 +32,7 @@ use super::context::Context;
 use super::digests::Digests;
 use super::inspect::status_query::StatusQueries;
 use super::pipeline::{Answer, RequestContext};
+use super::recursive_delete::KeeperWrite;
 use super::responder::Responder;
 use super::resume::ring::ResultRing;
 use super::throttle::{self, HandshakeBucket};
@@ -286,7 +287,15 @@ impl Dispatcher<'_> {
         {
             return client.reply_code(turn, 0, code.to_i32());
         }
-        client.submit_write(request, self.intake.copier.body(frame, HEADER_LEN), true);
+        let body = self.intake.copier.body(frame, HEADER_LEN);
+        let Some(extension) = request.extension else { return client.submit_write(request, body, 0, None) };
+        match KeeperWrite::new(extension, &body) {
+            write if write.is_prunable() => {
+                client.conn.pipeline.push(request, Answer::Prunable(body.clone()));
+                client.answer_ready();
+            }
+            write => client.submit_write(request, body.clone(), write.expansion_bytes(), None),
+        }
     }
 
     /// Sends a sync through the replica, so that later reads see every write that another frontend has acknowledged.

@@ -111,7 +111,7 @@ impl Frontend {
 
     /// Ends the oldest long replies while the tree keeps too many earlier states of nodes for them.
     fn limit_read_views(&mut self, now: Now) {
-        while self.tree().borrow().view_bytes() > self.budget.reply_max_bytes()
+        while self.tree().borrow_mut().views_exceed(self.budget.reply_max_bytes())
             && let Some(id) = self.long_replies.with_oldest_view(&mut self.conns)
         {
             self.respond(id, now, |client| client.complete_long_reply());

@@ -71,13 +71,15 @@ pub(crate) enum Answer {
     Refusal(Code),
     /// With this encoded record.
     Record(Bytes),
+    /// By the replica. This recursive delete waits for its turn, because it depends on the tree whether it needs pruning.
+    Prunable(Bytes),
 }
 
 /// The body of a multi whose reply depends on it.
 pub(crate) struct KeptMulti {
     pub body: Bytes,
-    /// The replica has a batch that prunes this request's subtree, instead of the request.
-    pub is_pruning: bool,
+    /// Set while the replica has a batch that prunes the subtree, instead of the request: the most deletes in further batches.
+    pub pruning_left: Option<u32>,
 }
 
 /// The requests of one connection.
@@ -138,8 +140,10 @@ impl Pipeline {
     #[inline]
     pub fn may_start(&self, waits_for_long_reads: impl FnOnce() -> bool) -> bool {
         let is_exclusive = |last: &Entry| match &last.wait {
-            Wait::Result(_, kept) => last.request.op.is_none() || kept.as_ref().is_some_and(|kept| kept.is_pruning),
-            _ => false,
+            Wait::Result(_, kept) => {
+                last.request.op.is_none() || kept.as_ref().is_some_and(|kept| kept.pruning_left.is_some())
+            }
+            wait => matches!(wait, Wait::Turn(Answer::Prunable(_))),
         };
         let must_wait =
             self.entries.back().is_some_and(is_exclusive) || (self.backlog.long_reads > 0 && waits_for_long_reads());
@@ -154,7 +158,7 @@ impl Pipeline {
 
     /// Adds a request that waits only for its turn.
     pub fn push(&mut self, request: RequestContext, answer: Answer) {
-        let body_len = if let Answer::Read { body, .. } = &answer { body.len() } else { 0 };
+        let body_len = if let Answer::Read { body, .. } | Answer::Prunable(body) = &answer { body.len() } else { 0 };
         self.push_entry(request, Wait::Turn(answer), body_len, false);
     }
 

@@ -179,7 +179,7 @@ impl Reading<'_> {
         let (request, kind) = decode_list(code, body).ok_or(Code::MarshallingError)?;
         let node = self.view.tree.readable(&request.path, self.view.identities, self.view.schemes)?;
         self.watch(request.watch, &request.path, Watch::Child);
-        if listing::is_long(&node, kind) {
+        if listing::is_long(Some(node), kind) {
             return Err(Unanswered::ManyChildren((*request.path).into(), kind));
         }
         self.traffic.read(&request.path, put_names(node.children(), frame));
@@ -200,7 +200,7 @@ impl Reading<'_> {
 pub(super) fn is_long(tree: &Tree, (op, extension): ReadCode, body: &[u8]) -> bool {
     match op {
         OpCode::GetChildren | OpCode::GetChildren2 => decode_list((op, extension), body)
-            .is_some_and(|(request, kind)| tree.get(&request.path).is_some_and(|node| listing::is_long(&node, kind))),
+            .is_some_and(|(request, kind)| listing::is_long(tree.get(&request.path), kind)),
         OpCode::MultiRead => multi_read::is_long(tree, body),
         _ => false,
     }

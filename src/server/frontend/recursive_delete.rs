@@ -4,13 +4,13 @@
 //! S3Queue table, and only logs that error. Such a subtree is therefore *pruned* with ordinary multis, one at a
 //! time, until the rest fits. Each repeats the request's check. Only then is the request itself sent.
 //!
-//! Invariant: a batch deletes only what the request would, with the client's identities. No later request of the connection
-//! starts meanwhile.
+//! Invariant: a batch deletes only nodes of the subtree that the client may delete. Pruning begins when the connection's earlier
+//! requests are answered, and no later one starts meanwhile. It is not undone if the request then fails.
 
 use bytes::Bytes;
 use ids::Xid;
 use proto::keeper::{KeeperOp, WriteOp};
-use proto::record::{DeleteRequest, MultiOp, MultiRequest};
+use proto::record::{CheckVersionRequest, DeleteRequest, MultiOp, MultiRequest};
 use runtime::work;
 use tree::acl::perms;
 use tree::apply::OpResult;
@@ -22,13 +22,23 @@ use super::read::TreeView;
 
 /// The most deletes in a batch.
 const BATCH_DELETES_MAX: usize = 4096;
-/// The length of a delete without its path: in a transaction, and in a request.
+/// Pruning ends after this multiple of the subtree's first size, because other clients may add nodes faster.
+const GROWTH_MAX: usize = 2;
+/// The length of a delete in a transaction, without its path.
 const LOGGED_DELETE_BYTES: usize = 12;
+/// Its length in a request.
 const REQUESTED_DELETE_BYTES: usize = 17;
-
-/// The assumed size of one delete in a transaction, and the most that is assumed for one request.
+/// The assumed length of a delete with its path.
 const TYPICAL_DELETE_BYTES: usize = 128;
+/// The most that the recursive deletes of one request are assumed to add.
 const EXPANSION_MAX_BYTES: usize = 1 << 20;
+
+/// A multi that deletes part of a subtree.
+pub struct Batch {
+    pub body: Bytes,
+    /// The most deletes in later batches.
+    pub deletes_left: u32,
+}
 
 /// The operations of one of ClickHouse Keeper's writes. There are none if it is malformed.
 pub struct KeeperWrite<'a>(Vec<WriteOp<'a>>);
@@ -46,26 +56,28 @@ impl<'a> KeeperWrite<'a> {
         self.0.iter().map(nodes).sum::<usize>().saturating_mul(TYPICAL_DELETE_BYTES).min(EXPANSION_MAX_BYTES)
     }
 
-    /// Returns the body of the next multi, if this write has no limit and its deletes exceed `room_bytes`.
-    pub(super) fn next_batch(&self, view: TreeView<'_>, room_bytes: usize) -> Option<Bytes> {
-        let (WriteOp::RemoveRecursive { path: Some(root), limit: u32::MAX }, before) = self.0.split_last()? else {
-            return None;
-        };
-        let (check, checked) = match before {
-            [] => (None, ""),
-            [WriteOp::Ordinary(op @ MultiOp::Check(check))] => (Some(op.clone()), check.path.as_deref()?),
-            _ => return None,
-        };
+    /// Whether it is a recursive delete without a limit, alone or after one check.
+    pub fn is_prunable(&self) -> bool {
+        self.root_and_check().is_some()
+    }
+
+    /// Returns the next batch, if the deletes of the subtree exceed `room_bytes`. `deletes_left` is that of the previous batch.
+    pub(super) fn next_batch(&self, view: TreeView<'_>, room_bytes: usize, deletes_left: Option<u32>) -> Option<Batch> {
+        let (root, check) = self.root_and_check()?;
+        let checked = check.map_or(Some(""), |check| check.path.as_deref())?;
+        let deletes_left = deletes_left.map_or(GROWTH_MAX * view.tree.get(root)?.descendant_count(), |it| it as usize);
         let (mut bytes, paths) = (0, first_deletes(view, root, room_bytes)?);
         let fitting = paths.into_iter().filter(|path| !is_within(checked, path)).take_while(|path| {
             bytes += REQUESTED_DELETE_BYTES + path.len();
             bytes <= room_bytes
         });
-        let deletes = fitting.take(work::slice_len(BATCH_DELETES_MAX));
-        let mut deletes =
-            deletes.map(|path| MultiOp::Delete(DeleteRequest { path: Some(path.into()), version: -1 })).peekable();
-        deletes.peek()?;
-        Some(proto::jute::encode(&MultiRequest { ops: check.into_iter().chain(deletes).collect() }).into())
+        let delete = |path: String| MultiOp::Delete(DeleteRequest { path: Some(path.into()), version: -1 });
+        let deletes: Vec<_> = fitting.take(deletes_left.min(work::slice_len(BATCH_DELETES_MAX))).map(delete).collect();
+        let deletes_left = u32::try_from(deletes_left - deletes.len()).unwrap_or(u32::MAX);
+        (!deletes.is_empty()).then(|| {
+            let ops = check.cloned().map(MultiOp::Check).into_iter().chain(deletes).collect();
+            Batch { body: proto::jute::encode(&MultiRequest { ops }).into(), deletes_left }
+        })
     }
 
     /// Returns whether pruning continues after a batch: it has succeeded, or another client has changed the subtree. Otherwise
@@ -75,6 +87,17 @@ impl<'a> KeeperWrite<'a> {
         let Some(failed) = results.iter().position(|result| result.header_code() != 0) else { return true };
         let is_delete = failed + 1 >= self.0.len();
         is_delete && [Code::NoNode, Code::NotEmpty].map(Code::to_i32).contains(&results[failed].header_code())
+    }
+
+    fn root_and_check(&self) -> Option<(&str, Option<&CheckVersionRequest<'a>>)> {
+        let (WriteOp::RemoveRecursive { path: Some(root), limit: u32::MAX }, before) = self.0.split_last()? else {
+            return None;
+        };
+        match before {
+            [] => Some((root, None)),
+            [WriteOp::Ordinary(MultiOp::Check(check))] => Some((root, Some(check))),
+            _ => None,
+        }
     }
 }
 
@@ -95,7 +118,8 @@ fn first_deletes(view: TreeView<'_>, root: &str, room_bytes: usize) -> Option<Ve
     children(path::split(root).0)?;
     let (mut stack, mut paths) = (vec![(children(root)?, root.to_owned())], Vec::new());
     let mut bytes = LOGGED_DELETE_BYTES + root.len();
-    while bytes <= room_bytes {
+    let is_certain = view.tree.get(root)?.descendant_count() * bytes > room_bytes;
+    while bytes <= room_bytes && !(is_certain && paths.len() == BATCH_DELETES_MAX) {
         let (names, parent) = stack.last_mut()?;
         if let Some(name) = names.next() {
             let child = [parent, "/", name].concat();

@@ -31,7 +31,7 @@ use super::context::Context;
 use super::output::Output;
 use super::pipeline::{Answer, KeptMulti, RequestContext, Turn};
 use super::read::{Reading, TreeView, Unanswered};
-use super::recursive_delete::{KeeperWrite, pruning_cxid};
+use super::recursive_delete::{Batch, KeeperWrite, pruning_cxid};
 use super::reply::{encode_result, keeper_reply, restore_create2};
 use super::sizes::is_long_list;
 use super::watching::watcher;
@@ -65,20 +65,16 @@ impl Responder<'_> {
 
     /// Adds a write to the pipeline. The replica gets the write, or a batch that prunes its subtree.
     #[inline]
-    pub fn submit_write(&mut self, request: RequestContext, body: Bytes, may_prune: bool) {
-        let (Context { settings, tree, mode, .. }, identities) = (self.context, Arc::clone(&self.conn.identities));
-        let (expansion_bytes, batch) = request.extension.map_or((0, None), |op| {
-            let view = TreeView { tree: &tree.borrow(), schemes: &settings.schemes, identities: &identities };
-            let (write, room_bytes) =
-                (KeeperWrite::new(op, &body), settings.frame_len_max_bytes.saturating_sub(body.len()));
-            (write.expansion_bytes(), may_prune.then(|| write.next_batch(view, room_bytes)).flatten())
-        });
+    pub fn submit_write(&mut self, request: RequestContext, body: Bytes, expansion_bytes: usize, batch: Option<Batch>) {
+        let (Context { settings, mode, .. }, identities) = (self.context, Arc::clone(&self.conn.identities));
         let (reply_to, op) = (self.submit(request, body.len() + expansion_bytes), request.op.expect("it is a write"));
         if request.extension.is_some() || (op == OpCode::Multi && *mode != Mode::Standalone) {
-            self.conn.pipeline.keep_multi(KeptMulti { body: body.clone(), is_pruning: batch.is_some() });
+            self.conn
+                .pipeline
+                .keep_multi(KeptMulti { body: body.clone(), pruning_left: batch.as_ref().map(|it| it.deletes_left) });
         }
         let (cxid, extension, body) = match batch {
-            Some(batch) => (pruning_cxid(request.xid), None, batch),
+            Some(batch) => (pruning_cxid(request.xid), None, batch.body),
             None => (Xid::new(request.xid), request.extension, body),
         };
         let (session, received) = (self.conn.session, request.received);
@@ -102,6 +98,7 @@ impl Responder<'_> {
             work::charge(1);
             match (answer, turn.op) {
                 (Answer::Read { body, identities, .. }, _) => self.answer_read(turn, &body, &identities),
+                (Answer::Prunable(body), _) => self.prune(turn, &body, None),
                 (Answer::Record(record), _) => {
                     self.reply(turn, self.context.zxid(), |frame| frame.writer().raw(&record))
                 }
@@ -164,7 +161,10 @@ impl Responder<'_> {
     /// Answers a write that has just been applied, and the requests that waited for it.
     pub fn on_committed(&mut self, request_id: u32, committed: &Committed, result: &OpResult<'_>) {
         let body = match self.conn.pipeline.take_multi() {
-            Some(KeptMulti { body, is_pruning: true }) => return self.on_pruned(request_id, body, result),
+            Some(KeptMulti { body, pruning_left: Some(left) }) => {
+                let turn = self.conn.pipeline.on_committed(request_id).expect("it is the only request");
+                return self.prune(turn, &body, Some((result, left)));
+            }
             kept => kept.map(|kept| kept.body),
         };
         let restored = body.as_ref().and_then(|body| restore_create2(result, body));
@@ -256,14 +256,19 @@ impl Responder<'_> {
         self.conn.finish();
     }
 
-    /// Continues a recursive delete after one of its batches.
-    fn on_pruned(&mut self, request_id: u32, body: Bytes, batch: &OpResult<'_>) {
-        let turn = self.conn.pipeline.on_committed(request_id).expect("it is the oldest request");
-        let request = self.conn.pipeline.end(turn);
-        if !self.conn.link.is_closed() {
-            let may_prune = request.extension.is_some_and(|op| KeeperWrite::new(op, &body).may_prune_after(batch));
-            self.submit_write(request, body, may_prune);
+    /// Submits the next batch of a recursive delete, or the request itself. `previous` has the result of the last batch, and the
+    /// most deletes that may follow it.
+    fn prune(&mut self, turn: Turn, body: &Bytes, previous: Option<(&OpResult<'_>, u32)>) {
+        let (request, Context { settings, tree, .. }) = (self.conn.pipeline.end(turn), self.context);
+        // A client that has given up may be creating the subtree again.
+        if self.conn.link.is_closed() || (previous.is_some() && self.conn.link.has_peer_closed()) {
+            return self.conn.close();
         }
+        let write = KeeperWrite::new(request.extension.expect("it is a recursive delete"), body);
+        let view = TreeView { tree: &tree.borrow(), schemes: &settings.schemes, identities: &self.conn.identities };
+        let deletes_left = previous.map(|(result, left)| if write.may_prune_after(result) { left } else { 0 });
+        let batch = write.next_batch(view, settings.frame_len_max_bytes.saturating_sub(body.len()), deletes_left);
+        self.submit_write(request, body.clone(), write.expansion_bytes(), batch);
     }
 
     /// Replies with the record that `build` writes after the header.

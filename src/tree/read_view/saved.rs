@@ -4,8 +4,8 @@
 //! sees the first state whose number is not below its own, or else the current one.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::sync::Arc;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::ops::Bound;
 
 use bytes::Bytes;
@@ -31,10 +31,10 @@ pub(crate) struct SavedNodes {
     /// Each view, with a prefix of all paths that it reads.
     open: BTreeMap<u64, Box<[u8]>>,
     newest: u64,
-    by_path: BTreeMap<Arc<str>, VecDeque<(u64, Option<SavedNode>)>>,
-    /// The number, path and memory of each state, oldest first.
-    by_age: VecDeque<(u64, Arc<str>, usize)>,
+    by_path: BTreeMap<Box<str>, Vec<(u64, Option<SavedNode>)>>,
     bytes: usize,
+    /// The bytes that the last sweep kept. The next waits until they have doubled, so that its cost is amortized.
+    kept_bytes: usize,
 }
 
 impl SavedNode {
@@ -44,10 +44,6 @@ impl SavedNode {
             Data::Shared(bytes) => bytes.clone(),
         });
         SavedNode { stat, data, acl: acl.clone() }
-    }
-
-    fn bytes(&self) -> usize {
-        self.data.as_ref().map_or(0, Bytes::len) + crate::memory::of_acl(&self.acl) as usize
     }
 }
 
@@ -64,10 +60,8 @@ impl SavedNodes {
     }
 
     pub(crate) fn save(&mut self, path: &str, node: Option<SavedNode>) {
-        let (bytes, path) = (STATE_BYTES + path.len() + node.as_ref().map_or(0, SavedNode::bytes), Arc::from(path));
-        self.by_age.push_back((self.newest, Arc::clone(&path), bytes));
-        self.by_path.entry(path).or_insert_with(|| VecDeque::with_capacity(1)).push_back((self.newest, node));
-        self.bytes += bytes;
+        self.bytes += memory_of(path, node.as_ref());
+        self.by_path.entry(path.into()).or_insert_with(|| Vec::with_capacity(1)).push((self.newest, node));
     }
 
     pub(super) fn open(&mut self) -> u64 {
@@ -82,18 +76,25 @@ impl SavedNodes {
 
     pub(super) fn close(&mut self, view: u64) {
         self.open.remove(&view);
-        let Some(&oldest) = self.open.keys().next() else {
-            *self = SavedNodes { newest: self.newest, ..SavedNodes::default() };
-            return;
-        };
-        while let Some((_, path, bytes)) = self.by_age.pop_front_if(|(number, ..)| *number < oldest) {
-            self.bytes -= bytes;
-            let states = self.by_path.get_mut(&path).expect("both have every state");
-            states.pop_front();
-            if states.is_empty() {
-                self.by_path.remove(&path);
-            }
+        if self.open.is_empty() || self.bytes > 2 * self.kept_bytes {
+            self.sweep();
         }
+    }
+
+    /// Frees the states that no open view sees.
+    pub(super) fn sweep(&mut self) {
+        self.by_path.retain(|path, states| {
+            let mut first_view = 0;
+            states.retain(|(number, node)| {
+                let is_seen =
+                    self.open.range(first_view..=*number).any(|(_, prefix)| path.as_bytes().starts_with(prefix));
+                self.bytes -= if is_seen { 0 } else { memory_of(path, node.as_ref()) };
+                first_view = number + 1;
+                is_seen
+            });
+            !states.is_empty()
+        });
+        self.kept_bytes = self.bytes;
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -109,4 +110,10 @@ impl SavedNodes {
     pub(super) fn paths_from<'s>(&'s self, first: &str) -> impl Iterator<Item = &'s str> + use<'s> {
         self.by_path.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(path, _)| &**path)
     }
+}
+
+fn memory_of(path: &str, node: Option<&SavedNode>) -> usize {
+    let content =
+        |node: &SavedNode| node.data.as_ref().map_or(0, Bytes::len) + crate::memory::of_acl(&node.acl) as usize;
+    STATE_BYTES + path.len() + node.map_or(0, content)
 }

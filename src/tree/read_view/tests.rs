@@ -25,6 +25,18 @@ fn assert_same(tree: &Tree, view: ReadView, copy: &Tree, path: &str) {
     assert!(then == now || tree.get_in(view, path).is_none_or(|node| node.unchanged.is_none()));
 }
 
+/// Regression: the oldest view kept every later state, whatever its prefix was.
+#[test]
+fn a_narrowed_view_keeps_nothing_of_other_subtrees() {
+    let mut server = Server::new();
+    let [narrowed, other] = [(); 2].map(|()| server.tree.open_view());
+    server.tree.narrow_view(narrowed, b"/a");
+    server.ok(&create("/b"));
+    assert!(server.tree.views_exceed(0));
+    server.tree.close_view(other);
+    assert!(!server.tree.views_exceed(0));
+}
+
 proptest! {
     #[test]
     fn overlapping_views_keep_their_states(events in proptest::collection::vec((0..10, "(/a-?){1,2}", 0..9_usize), 0..100)) {
@@ -46,6 +58,6 @@ proptest! {
         }
         server.tree.open_view();
         views.into_iter().for_each(|(view, _)| server.tree.close_view(view));
-        assert_eq!(server.tree.view_bytes(), 0);
+        assert!(!server.tree.views_exceed(0));
     }
 }

@@ -1,6 +1,12 @@
 //! CheckNotExists, CreateIfNotExists and RemoveRecursive, alone and in a multi.
 
+use support::four_letter;
+use support::wait::until;
+
 use super::*;
+
+const ADMIN: i32 = 16;
+const ALL_PERMISSIONS: i32 = 31;
 
 fn path(path: &str) -> Vec<u8> {
     Writer::new().string(path).done()
@@ -93,6 +99,11 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     }
     assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/q", 10_000)), Err(code::NOT_EMPTY));
     assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/", -1)), Err(code::BAD_ARGUMENTS));
+    // The first batch must wait for this write, which forbids it.
+    session.send(opcode::SET_ACL, &permissions("/", ADMIN));
+    session.send(opcode::MULTI, &drop_if("/q", 0));
+    assert_eq!([(); 2].map(|()| session.receive_reply().unwrap().body)[1], errors(&[0, code::NO_AUTH]));
+    set_permissions(&mut session, "/", ALL_PERMISSIONS);
     assert_eq!(session.call(opcode::GET_ALL_CHILDREN_NUMBER, &path("/q")), Ok(2020_i32.to_be_bytes().into()));
 
     session.send(opcode::MULTI, &drop_if("/q/19/0", 0));
@@ -121,4 +132,19 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
     server.kill();
     server.restart();
     assert_eq!(open(server.address()).children("/t", false), Ok(Vec::new()));
+}
+
+/// Regression: the batches continued, and deleted what the client's next session had created.
+#[test]
+fn pruning_ends_with_its_connection() {
+    let server = start(Settings::new().property("jute.maxbuffer", 8192));
+    let mut session = open(server.address());
+    add_children(&mut session, "/q", 0);
+    (0..20).for_each(|number| add_children(&mut session, &format!("/q/{number}"), 100));
+    server.send_signal("STOP");
+    session.send(REMOVE_RECURSIVE, &numbered(REMOVE_RECURSIVE, "/q", -1).1);
+    drop(session);
+    server.send_signal("CONT");
+    until("the connection is gone", || !four_letter::ask(server.address(), "cons").unwrap().contains("sid="));
+    assert!(open(server.address()).exists("/q", false).is_ok());
 }

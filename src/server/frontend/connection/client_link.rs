@@ -46,6 +46,11 @@ pub trait ClientLink {
 
     /// Returns whether the connection was closed by this side.
     fn is_closed(&self) -> bool;
+
+    /// Returns whether the client has closed the connection, even if it is not being read.
+    fn has_peer_closed(&self) -> bool {
+        false
+    }
 }
 
 impl ClientLink for Connection {
@@ -89,5 +94,9 @@ impl ClientLink for Connection {
 
     fn is_closed(&self) -> bool {
         self.is_closed()
+    }
+
+    fn has_peer_closed(&self) -> bool {
+        self.has_peer_closed()
     }
 }

@@ -19,9 +19,10 @@ const CHILDREN_MIN: usize = 1024;
 /// Names written before other tasks get to run: about 100 us if every name is a cache miss.
 const SLICE_NAMES: usize = 512;
 
-/// Returns whether a read of `node` is a list that takes slices.
-pub(super) fn is_long(node: &NodeRef<'_>, kind: ReadKind) -> bool {
-    kind.filter().is_some_and(|filter| filter != ListFilter::All || node.child_count() >= work::slice_len(CHILDREN_MIN))
+/// Returns whether a read of `node` is a list that takes slices. The node of a queued read may not exist yet.
+pub(super) fn is_long(node: Option<NodeRef<'_>>, kind: ReadKind) -> bool {
+    let is_wide = || node.is_some_and(|node| node.child_count() >= work::slice_len(CHILDREN_MIN));
+    kind.filter().is_some_and(|filter| filter != ListFilter::All || is_wide())
 }
 
 /// A listing in progress.

@@ -45,7 +45,7 @@ pub(super) fn is_long(tree: &Tree, body: &[u8]) -> bool {
     for _ in 0..slice_len(SLICE_READS) {
         let Ok(Some(op)) = ReadOp::next(&mut reader, Extensions::Reads) else { return false };
         let node = tree.get(&op.path);
-        if reply_bytes >= SLICE_BYTES || node.is_some_and(|node| listing::is_long(&node, op.kind)) {
+        if reply_bytes >= SLICE_BYTES || listing::is_long(node, op.kind) {
             break;
         }
         reply_bytes += node.map_or(0, |node| match op.kind {
@@ -90,7 +90,7 @@ impl TreeView<'_> {
         };
         let names = match (op.kind.filter(), node.unchanged) {
             (None, _) => None,
-            (Some(_), Some(parent)) if !listing::is_long(&parent, op.kind) => Some(parent.children()),
+            (Some(_), Some(parent)) if !listing::is_long(Some(parent), op.kind) => Some(parent.children()),
             (Some(_), _) => return false,
         };
         op.encode_header(0, &mut out.writer());

@@ -29,6 +29,8 @@ use crate::mailbox::messages::ConnId;
 const STEP_UNITS: u64 = 128;
 /// The most slices of a multiRead that are written without a pause: about 100 ms, which is safe for heartbeats.
 const HURRIED_SLICES_MAX: usize = 512;
+/// Without the extensions no list is filtered, so slices are shorter. These are enough for 64 MiB of ordinary names.
+const HURRIED_PLAIN_SLICES_MAX: usize = 16 * HURRIED_SLICES_MAX;
 
 /// The connections that have a long reply, oldest first.
 #[derive(Default)]
@@ -92,9 +94,11 @@ impl Responder<'_> {
 
     /// Ends the long reply without a pause. A multiRead that would take too long fails instead.
     pub fn complete_long_reply(&mut self) {
+        let slices_max =
+            if self.conn.extensions() == Extensions::Off { HURRIED_PLAIN_SLICES_MAX } else { HURRIED_SLICES_MAX };
         for slices in 0.. {
             if let Some(LongReply::MultiRead(reads)) = self.conn.pipeline.long_reply()
-                && (!reads.is_buffered() || slices == HURRIED_SLICES_MAX)
+                && (!reads.is_buffered() || slices == slices_max)
             {
                 break;
             }

@@ -1,5 +1,6 @@
 //! Tests of the order of one connection's requests and replies.
 
+use proto::keeper::Extensions;
 use proto::record::{GetChildrenRequest, MultiReadOp, MultiReadRequest};
 
 use super::*;
@@ -78,6 +79,24 @@ fn a_read_that_becomes_long_while_it_is_queued_does_not_see_a_later_write() {
     harness.commit_create(&client, last, "/value");
     assert_eq!(xids_and_errors(&client), replies_in_order());
     assert!(!harness.frontend.step_long_replies(Now::read()));
+}
+
+/// Regression: such a read was completed in one turn, however long that took.
+#[test]
+fn the_work_of_a_read_that_must_end_at_once_is_bounded() {
+    for (extensions, code) in [(Extensions::Off, Code::Ok), (Extensions::Reads, Code::MarshallingError)] {
+        let mut harness = Harness::new();
+        let mut client = harness.connect();
+        harness.frontend.conns.get(client.id).unwrap().dialect.extensions = Some(extensions);
+        let first = harness.send_create(&mut client, 1, "/other");
+        let ops = vec![MultiReadOp::GetChildren(GetChildrenRequest { path: "/list".into(), watch: false }); 200];
+        harness.send(&mut client, 2, &Request::MultiRead(MultiReadRequest { ops }));
+        let last = harness.send_create(&mut client, 3, "/value");
+        add_children(&mut harness, &client);
+        harness.commit_create(&client, first, "/other");
+        harness.commit_create(&client, last, "/value");
+        assert_eq!(xids_and_errors(&client), [(1, 0), (2, code.to_i32()), (3, 0)]);
+    }
 }
 
 #[test]
