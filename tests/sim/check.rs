@@ -4,6 +4,7 @@
 //! - [`history`]: all members have the same history, which contains each acknowledged write exactly once.
 //! - [`sessions`]: each session's replies, zxids, watches and reads are correctly ordered.
 //! - [`state`]: a reference model of the values, sessions and ephemerals at any zxid.
+//! - [`batches`]: requests for the [`nested`] znodes have the results and the effects that a model gives them.
 //! - [`promises`]: members still honour their promises and acknowledgements after a crash.
 //!
 //! `Checks::observe` takes events in true time order and reports a violation immediately where it can. `Checks::finish`
@@ -12,8 +13,10 @@
 //! The checks are independent of the protocol. The client simulation identifies each write by session and xid, and
 //! recovers that id from the payload that members apply.
 
+pub mod batches;
 pub mod history;
 pub mod leadership;
+pub mod nested;
 pub mod promises;
 pub mod sessions;
 pub mod state;
@@ -22,8 +25,10 @@ mod tests;
 
 use crate::network::NodeId;
 use crate::schedule::Micros;
+use batches::{Batches, OpResult};
 use history::History;
 use leadership::Leadership;
+use nested::{Batch, Edits};
 use promises::{DurableState, Promises};
 use sessions::Sessions;
 use state::State;
@@ -37,7 +42,7 @@ pub type Xid = u32;
 /// A znode path, represented by a number that the harness assigns.
 pub type Path = u32;
 
-/// The root, which is the parent of every znode that clients write.
+/// The root, which is the parent of every znode that clients write, except for the [`nested`] ones.
 pub const ROOT: Path = Path::MAX;
 /// The znode with the ensemble's configuration.
 pub const CONFIG: Path = Path::MAX - 1;
@@ -86,6 +91,8 @@ pub enum Change {
         /// The znode.
         path: Path,
     },
+    /// Carries out a batch. It has no edits if the batch only checks.
+    Nested(Edits),
     /// Creates a session.
     SessionBegins(Session),
     /// Closes a session and deletes its ephemerals.
@@ -251,6 +258,10 @@ pub enum CheckEvent {
         /// The content of the reply.
         answer: Answer,
     },
+    /// The request that a client sends is this batch.
+    BatchSent(WriteId, Batch),
+    /// The reply to a batch has this zxid and these results.
+    BatchAnswered(WriteId, Zxid, Vec<OpResult>),
     /// A client receives a watch notification.
     Notified {
         /// The client's session.
@@ -276,6 +287,7 @@ pub struct Checks {
     pub sessions: Sessions,
     /// What each member has promised and acknowledged.
     pub promises: Promises,
+    batches: Batches,
     /// The `Inventory` events, which `finish` compares with the history.
     inventories: Vec<CheckEvent>,
 }
@@ -315,6 +327,14 @@ impl Checks {
             }
             CheckEvent::Invoked { session, xid, call } => self.sessions.invoked(session, xid, call),
             CheckEvent::Replied { session, xid, zxid, answer } => self.sessions.replied(session, xid, zxid, answer),
+            CheckEvent::BatchSent(id, batch) => {
+                self.batches.sent(id, batch);
+                Ok(())
+            }
+            CheckEvent::BatchAnswered(id, zxid, results) => {
+                self.batches.answered(id, zxid, results);
+                Ok(())
+            }
             CheckEvent::Notified { session, path } => self.sessions.notified(session, path),
             CheckEvent::Disconnected { session } => {
                 self.sessions.disconnected(session);
@@ -342,6 +362,7 @@ impl Checks {
         let state = State::of(&self.history)?;
         self.history.finish(self.sessions.acknowledged())?;
         self.sessions.finish(&state)?;
+        self.batches.finish(&self.history, &state)?;
         for seen in &self.inventories {
             let CheckEvent::Inventory { member, zxid, sessions, ephemerals } = seen else {
                 unreachable!("only inventory events are stored here")

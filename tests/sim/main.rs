@@ -12,6 +12,7 @@ use clap::{Parser, ValueEnum};
 use client::injected_bug::InjectedClientBug;
 use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::forger::ForgedTrial;
+use sim::ensemble::keeper::KeeperTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::bugs::ProxyBug;
 use sim::ensemble::proxied::trial::ProxyTrial;
@@ -74,6 +75,8 @@ enum Protocol {
     Recipes,
     /// An ensemble behind two proxies
     Proxy,
+    /// An ensemble with clients that use ClickHouse Keeper's extensions, behind proxies in even seeds
+    Keeper,
     /// A healthy ensemble under bursts of work
     Overload,
     /// Single-decree Paxos
@@ -125,6 +128,7 @@ impl Options {
                 println!("totals of the proxies: {:?}", trial.into_totals());
                 code
             }
+            Protocol::Keeper => self.play(&KeeperTrial::new(profile, self.bug(ProxyBug::KEEPER.map(with_name))?)),
             Protocol::Overload => Options { profile: Profile::Calm, ..self }.play(&OverloadTrial),
             Protocol::Paxos => {
                 self.play(&PaxosTrial { profile, bug: self.bug(Bug::ALL.map(with_name))?.unwrap_or_default() })

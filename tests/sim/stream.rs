@@ -138,6 +138,9 @@ pub struct Streams {
     hosts: Vec<Host>,
     random: Random,
     outcome: Outcome,
+    /// Whether a closed side discards what it receives until its own data has arrived, as a half-closed socket does. Otherwise
+    /// its reset can destroy that data.
+    pub has_half_close: bool,
 }
 
 /// The effects of stream operations, for the world to apply.
@@ -171,7 +174,14 @@ impl Streams {
     /// Creates the state for `nodes` machines, without any connections.
     pub fn new(nodes: usize, random: Random) -> Self {
         let hosts = vec![Host::default(); nodes];
-        Self { conns: Vec::new(), live: BTreeSet::new(), hosts, random, outcome: Outcome::default() }
+        Self {
+            conns: Vec::new(),
+            live: BTreeSet::new(),
+            hosts,
+            random,
+            outcome: Outcome::default(),
+            has_half_close: false,
+        }
     }
 
     /// Returns the state of a machine.
@@ -410,7 +420,9 @@ impl Streams {
         }
         if !target.is_open || host.process != Some(target.process) {
             flow.clear();
-            self.reset_other(network, conn, side.other());
+            if !self.has_half_close || entry.flows[side.other() as usize].is_empty() {
+                self.reset_other(network, conn, side.other());
+            }
             return;
         }
         let (bytes, is_end) = flow.take(now, is_back_cut, &mut self.random);

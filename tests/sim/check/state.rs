@@ -6,6 +6,7 @@ use support::random::Random;
 use tree::watch_fire::EventKind;
 
 use super::history::History;
+use super::nested::{Edit, parent};
 use super::{CONFIG, Change, Path, ROOT, Session, Txn, WriteId, Zxid};
 use crate::network::NodeId;
 
@@ -21,13 +22,13 @@ pub struct State {
     triggers: Vec<Trigger>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Node {
-    write: Option<WriteId>,
-    owner: Option<Session>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Node {
+    pub write: Option<WriteId>,
+    pub owner: Option<Session>,
     /// Whether it is a container or a TTL znode.
-    is_transient: bool,
-    stat: NodeStat,
+    pub is_transient: bool,
+    pub stat: NodeStat,
 }
 
 /// The part of a znode's metadata that the model knows.
@@ -63,7 +64,8 @@ impl State {
     /// Builds the model from a complete history.
     ///
     /// # Errors
-    /// If an ephemeral znode is written for a session that is not open, or an ordinary znode is reaped.
+    /// If an ephemeral znode is written for a session that is not open, an ordinary znode is reaped, or a znode is
+    /// deleted before its children.
     pub fn of(history: &History) -> Result<Self, String> {
         let mut state = Self::default();
         for txn in history.txns() {
@@ -80,6 +82,9 @@ impl State {
                     return Err(format!("reaping: {zxid:#x} deletes znode {path}, which is no container or TTL znode"));
                 }
                 Change::Delete { path } | Change::Reap { path } => state.delete(zxid, path),
+                Change::Nested(edits) => {
+                    edits.items().try_for_each(|(edit, path)| state.edit(txn, edit, path.into()))?
+                }
                 Change::SessionBegins(session) => {
                     state.sessions.insert(session, (zxid, None));
                 }
@@ -95,6 +100,17 @@ impl State {
             }
         }
         Ok(state)
+    }
+
+    fn edit(&mut self, txn: &Txn, edit: Edit, path: Path) -> Result<(), String> {
+        if edit != Edit::Delete {
+            return self.set(txn, path, txn.write.filter(|_| edit == Edit::CreateEphemeral).map(|write| write.session));
+        }
+        if self.node(path, txn.zxid).is_none() || self.children(path, txn.zxid).next().is_some() {
+            return Err(format!("effects: {:#x} deletes znode {path}, which is missing or has children", txn.zxid));
+        }
+        self.delete(txn.zxid, path);
+        Ok(())
     }
 
     fn set(&mut self, txn: &Txn, path: Path, owner: Option<Session>) -> Result<(), String> {
@@ -128,7 +144,7 @@ impl State {
     fn trigger(&mut self, zxid: Zxid, kind: EventKind, path: Path) {
         self.triggers.push(Trigger { zxid, kind, path });
         if kind != EventKind::DataChanged {
-            self.triggers.push(Trigger { zxid, kind: EventKind::ChildrenChanged, path: ROOT });
+            self.triggers.push(Trigger { zxid, kind: EventKind::ChildrenChanged, path: parent(path) });
         }
     }
 
@@ -143,17 +159,21 @@ impl State {
         self.node(path, zxid).map(|node| node.stat)
     }
 
-    /// Returns the number of znodes that exist at `zxid`.
+    /// Returns the number of the root's children at `zxid`.
     pub fn count(&self, zxid: Zxid) -> usize {
-        self.nodes.keys().filter(|path| self.node(**path, zxid).is_some()).count()
+        self.children(ROOT, zxid).count()
     }
 
-    /// Returns the digest of the znodes that exist at `zxid`.
+    /// Returns the digest of the root's children at `zxid`.
     pub fn children_digest(&self, zxid: Zxid) -> u64 {
-        digest_of(self.nodes.keys().copied().filter(|path| self.node(*path, zxid).is_some()))
+        digest_of(self.children(ROOT, zxid))
     }
 
-    fn node(&self, path: Path, zxid: Zxid) -> Option<Node> {
+    fn children(&self, of: Path, zxid: Zxid) -> impl Iterator<Item = Path> {
+        self.nodes.keys().copied().filter(move |path| parent(*path) == of && self.node(*path, zxid).is_some())
+    }
+
+    pub(super) fn node(&self, path: Path, zxid: Zxid) -> Option<Node> {
         let changes = self.nodes.get(&path)?;
         changes[..changes.partition_point(|(at, _)| *at <= zxid)].last()?.1
     }

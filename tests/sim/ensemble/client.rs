@@ -18,8 +18,10 @@ use proto::record::{ConnectRequest, ConnectResponse, ControlRequest, ReplyHeader
 use tree::session::password;
 
 use super::frames::{self, ClientOp};
+use super::keeper::{self, Dialect, wire};
 use super::proxied::{ProxyEvent, Reply, workload};
 use super::{CLIENT_PORT, Process, Report, Setup};
+use crate::check::nested::Batch;
 use crate::check::{Answer, Call, CheckEvent, Path, ROOT, Session, WriteId, Xid, Zxid};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -46,6 +48,10 @@ const CONTROL_XID: i32 = i32::MAX;
 const UNNOTICED_PERCENT: usize = 30;
 const AUTH_PERCENT: usize = 75;
 const SYNC_PERCENT: usize = 70;
+/// In a run with Keeper's extensions: the percentage of connections that read the feature flags, and of requests that are
+/// for the nested znodes.
+const FLAGS_PERCENT: usize = 80;
+const NESTED_PERCENT: usize = 60;
 
 /// The client's connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +85,8 @@ pub struct Client {
     xid_offset: Xid,
     /// Whether this connection has authenticated.
     is_authenticated: bool,
+    /// This connection's extensions, or `None` while it waits for the feature flags.
+    dialect: Option<Dialect>,
     outstanding: VecDeque<PendingRequest>,
     outstanding_max: usize,
     /// Whether it only syncs and reads.
@@ -110,6 +118,7 @@ impl Client {
             next_xid: 1,
             xid_offset: 0,
             is_authenticated: false,
+            dialect: None,
             outstanding: VecDeque::new(),
             outstanding_max: if is_eager || is_reader { OUTSTANDING_MAX.1 } else { OUTSTANDING_MAX.0 },
             is_reader,
@@ -301,10 +310,18 @@ impl Client {
                 ClientOp::Join { node, observes: random.chance(25) }
             };
         }
-        if self.setup.proxies.is_some() {
-            return workload::choose_op(self.setup.paths, self.is_authenticated, random);
+        let (has_proxies, is_watched) = (self.setup.proxies.is_some(), |path| self.watched.contains(&path));
+        let op = if has_proxies {
+            workload::choose_op(self.setup.paths, self.is_authenticated, random)
+        } else {
+            requests::choose(&self.setup, self.outstanding.is_empty(), is_watched, random)
+        };
+        // The reply to a long read would depend on the dialect.
+        if self.setup.keeper.is_some() && (matches!(op, ClientOp::LongRead(..)) || random.chance(NESTED_PERCENT)) {
+            let choose = |dialect| keeper::workload::choose(dialect, has_proxies, is_watched, random);
+            return self.dialect.map_or(ClientOp::Sync, choose);
         }
-        requests::choose(&self.setup, self.outstanding.is_empty(), |path| self.watched.contains(&path), random)
+        op
     }
 
     fn send_op(&mut self, wish: ClientOp, context: &mut Context<'_, Process>) {
@@ -323,6 +340,11 @@ impl Client {
                 Call::Read { path, watches: self.setup.proxies.is_none() }
             }
             ClientOp::Sync => Call::Sync,
+            ClientOp::ReadFlags => Call::Read { path: ROOT, watches: false },
+            ClientOp::Batch(batch) => {
+                context.report(Report::Check(CheckEvent::BatchSent(WriteId { session, xid }, batch)));
+                if batch.is_write() { Call::Write } else { Call::Read { path: ROOT, watches: false } }
+            }
             _ => Call::Write,
         };
         context.report(Report::Check(CheckEvent::Invoked { session, xid, call }));
@@ -371,6 +393,17 @@ impl Client {
         context.report(Report::Served { session, timeout: response.timeout_ms as u64 * MILLI, seen: self.last_zxid });
         if self.setup.proxies.is_some() {
             self.begin_connection(session, context);
+        } else {
+            self.choose_dialect(context);
+        }
+    }
+
+    /// Usually reads the feature flags, in a run with Keeper's extensions. That must be the connection's first request.
+    fn choose_dialect(&mut self, context: &mut Context<'_, Process>) {
+        self.dialect = Some(Dialect::ZooKeeper);
+        if self.setup.keeper.is_some() && context.random().chance(FLAGS_PERCENT) {
+            self.dialect = None;
+            self.send_op(ClientOp::ReadFlags, context);
         }
     }
 
@@ -383,6 +416,7 @@ impl Client {
         if self.is_authenticated {
             self.send_special(xid::AUTH, ClientOp::Auth, context);
         }
+        self.choose_dialect(context);
         if context.random().chance(SYNC_PERCENT) {
             self.send_op(ClientOp::Sync, context);
         }
@@ -425,6 +459,8 @@ impl Client {
         let answer = match wish {
             // The end of a local session is no transaction.
             Some(ClientOp::Close) if self.setup.has_local_sessions => Answer::Refused,
+            Some(ClientOp::ReadFlags) => self.on_flags(body),
+            Some(ClientOp::Batch(batch)) => self.on_results(WriteId { session, xid }, batch, header, body, context),
             Some(wish) => frames::decode_reply(wish, header.err, body),
             None => Answer::Refused,
         };
@@ -440,6 +476,30 @@ impl Client {
             self.session = None;
             self.close_gracefully(context);
         }
+    }
+
+    fn on_flags(&mut self, body: &[u8]) -> Answer {
+        self.dialect = wire::decode_flags(body);
+        let offered = self.setup.keeper.as_ref().map(|keeper| keeper.offered);
+        assert!(self.dialect == offered, "dialect: the flags offer {:?} instead of {offered:?}", self.dialect);
+        Answer::Refused
+    }
+
+    fn on_results(
+        &self,
+        id: WriteId,
+        batch: Batch,
+        header: ReplyHeader,
+        body: &[u8],
+        context: &mut Context<'_, Process>,
+    ) -> Answer {
+        let (keeper, dialect) = self.setup.keeper.as_ref().zip(self.dialect).expect("the client has sent a batch");
+        let results = wire::decode(batch, dialect, header.err, body)
+            .unwrap_or_else(|| panic!("dialect: with {dialect:?}, {batch:?} cannot return {header:?} {body:02x?}"));
+        keeper.tally(batch, &results, self.server >= self.setup.servers);
+        let is_written = batch.is_write() && results.iter().all(Result::is_ok);
+        context.report(Report::Check(CheckEvent::BatchAnswered(id, header.zxid as Zxid, results)));
+        if is_written { Answer::Written } else { Answer::Refused }
     }
 
     fn close_gracefully(&mut self, context: &mut Context<'_, Process>) {

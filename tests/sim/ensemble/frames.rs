@@ -14,7 +14,9 @@ use proto::record::{
 use tree::acl::perms;
 use tree::code::Code;
 
+use super::keeper::wire;
 use super::line;
+use crate::check::nested::{Batch, parent};
 use crate::check::state::digest_of;
 use crate::check::{Answer, CONFIG, Path, ROOT, WriteId};
 use crate::network::NodeId;
@@ -70,6 +72,10 @@ pub enum ClientOp {
     AddWatch(Path, bool),
     /// Removes all watches on a znode.
     RemoveWatches(Path),
+    /// Reads Keeper's feature flags.
+    ReadFlags,
+    /// Reads or writes nested znodes.
+    Batch(Batch),
     /// Authenticates the connection.
     Auth,
     /// Adds a member, or changes a member's role. Some requests also add all servers before it as voters.
@@ -94,6 +100,7 @@ pub fn name(path: Path) -> String {
     match path {
         ROOT => "/".to_owned(),
         CONFIG => "/zookeeper/config".to_owned(),
+        _ if parent(path) != ROOT => format!("{}/p{path}", name(parent(path))),
         ..SEQUENTIAL => format!("/p{path}"),
         _ => format!("/s{:010}", path - SEQUENTIAL),
     }
@@ -104,6 +111,9 @@ pub fn number(name: &str) -> Option<Path> {
     match name.split_at_checked(2).unwrap_or((name, "")) {
         ("/", "") => Some(ROOT),
         ("/z", "ookeeper/config") => Some(CONFIG),
+        ("/p", rest) if rest.contains('/') => {
+            rest.rsplit_once("/p")?.1.parse().ok().filter(|path| self::name(*path) == name)
+        }
         ("/p", number) => number.parse().ok(),
         ("/s", number) => Some(SEQUENTIAL + number.parse::<Path>().ok()?),
         _ => None,
@@ -126,12 +136,17 @@ pub fn data(write: WriteId) -> Vec<u8> {
     data
 }
 
+/// Returns the data for a write that has too many values for the padding.
+pub fn short_data(write: WriteId) -> Vec<u8> {
+    [&write.session.to_be_bytes()[..], &write.xid.to_be_bytes(), b"short"].concat()
+}
+
 /// Returns the write that produced `data`.
 pub fn write_of(data: &[u8]) -> Option<WriteId> {
     let (session, rest) = data.split_first_chunk()?;
     let xid = rest.first_chunk()?;
     let write = WriteId { session: u64::from_be_bytes(*session), xid: u32::from_be_bytes(*xid) };
-    (self::data(write) == data).then_some(write)
+    (self::data(write) == data || short_data(write) == data).then_some(write)
 }
 
 /// Encodes an operation as a frame with the given xid.
@@ -144,6 +159,8 @@ pub fn encode_request(write: WriteId, xid: i32, wish: ClientOp) -> Vec<u8> {
     let set = |path, version| SetDataRequest { path: Some(name(path).into()), data: Some(&data), version };
     let delete = |path| DeleteRequest { path: Some(name(path).into()), version: -1 };
     let request = match wish {
+        ClientOp::Batch(batch) => return wire::encode(write, xid, batch),
+        ClientOp::ReadFlags => Request::GetData(GetDataRequest { path: wire::FLAGS_PATH.into(), watch: false }),
         ClientOp::Create(path, is_ephemeral) => Request::Create(create(name(path), i32::from(is_ephemeral))),
         ClientOp::CreateNext { is_ephemeral } => Request::Create2(create("/s".to_owned(), 2 + i32::from(is_ephemeral))),
         ClientOp::CreateTransient { path, ttl_ms: None } => Request::CreateContainer(create(name(path), CONTAINER)),
@@ -260,6 +277,7 @@ pub fn decode_reply(wish: ClientOp, err: i32, body: &[u8]) -> Answer {
         ClientOp::Create(path, _) => assert_eq!(record::<CreateResponse<'_>>(body).path, name(path)),
         ClientOp::CreateTransient { path, .. } => assert_eq!(record::<Create2Response<'_>>(body).path, name(path)),
         ClientOp::CreateNext { .. } => assert!(number(&record::<Create2Response<'_>>(body).path) >= Some(SEQUENTIAL)),
+        ClientOp::ReadFlags | ClientOp::Batch(_) => unreachable!("the reply depends on the connection's dialect"),
         ClientOp::Set(..) => _ = record::<SetDataResponse>(body),
         ClientOp::SetBoth(..) | ClientOp::Replace(_) => {
             let MultiResponse { results } = record(body);
@@ -318,7 +336,7 @@ mod tests {
 
     #[test]
     fn paths_and_data_round_trip() {
-        for path in [0, 7, 999, 1000, 1_000_000, ROOT, CONFIG] {
+        for path in [0, 7, 100, 112, 999, 1000, 1_000_000, ROOT, CONFIG] {
             assert_eq!(number(&name(path)), Some(path));
         }
         assert_eq!(number("/zookeeper"), None);

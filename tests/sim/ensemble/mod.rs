@@ -6,7 +6,7 @@
 //!   [`log_capture`] captures its log output.
 //! - Clients: [`client`] sends random requests, which [`frames`] encodes. [`users`] has clients that use recipes,
 //!   [`overload`] has clients that cause bursts of work, and [`read_only`] one that visits members without a leader.
-//!   [`remote`] only carries the connections of a script.
+//!   [`remote`] only carries the connections of a script. [`keeper`] adds ClickHouse Keeper's extensions to the requests.
 //! - Proxies: [`proxied`] puts proxies between clients and servers, and [`write_ids`] follows writes through them.
 //! - Setup: [`trial`] derives the ensemble and faults from a seed, and [`operator`] manages membership lists.
 //!   [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
@@ -22,6 +22,7 @@ pub mod deployment;
 pub mod disaster;
 pub mod forger;
 pub mod frames;
+pub mod keeper;
 pub mod lineage;
 pub mod log_capture;
 pub mod machine;
@@ -55,6 +56,7 @@ use client::Client;
 use client::requests::{REQUEST_WEIGHTS, Roster};
 use deployment::Deployment;
 use forger::Forger;
+use keeper::KeeperSetup;
 use operator::SharedOperator;
 use overload::crowd::{Burst, Crowd};
 use proxied::process::Proxy;
@@ -131,6 +133,8 @@ pub struct Setup {
     pub preemption_percent: usize,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
+    /// ClickHouse Keeper's extensions, if clients use them.
+    pub keeper: Option<KeeperSetup>,
     /// Identifies writes whose xids are reused or replaced.
     pub write_ids: WriteIds,
 }
@@ -166,6 +170,7 @@ impl Setup {
             burst: None,
             unit_cost: 1,
             proxies: None,
+            keeper: None,
             write_ids: WriteIds::default(),
         }
     }

@@ -8,6 +8,7 @@ use tree::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
 use super::frames;
 use super::users::ROOT;
 use super::write_ids::WriteIds;
+use crate::check::nested::{Edit, NESTED};
 use crate::check::{self, Change, Path, WriteId};
 use crate::trace::Fingerprint;
 
@@ -48,6 +49,11 @@ fn named_write(op: &TxnOp) -> Option<WriteId> {
 
 fn change(txn: &Txn, write: Option<WriteId>) -> Result<Change, String> {
     let session = txn.session.to_i64() as u64;
+    let ops = if let TxnOp::Multi(ops) = &txn.op { ops } else { std::slice::from_ref(&txn.op) };
+    if ops.iter().all(|op| op.path().and_then(frames::number).is_some_and(|path| NESTED.contains(&path))) {
+        let edits = ops.iter().filter(|op| !matches!(op, TxnOp::Check { .. })).map(|op| edit(op, write));
+        return edits.collect::<Result<_, _>>().map(Change::Nested);
+    }
     Ok(match &txn.op {
         // The znodes of recipes are not covered by these checks.
         op if is_recipe_op(op) => Change::Nothing,
@@ -77,6 +83,18 @@ fn change(txn: &Txn, write: Option<WriteId>) -> Result<Change, String> {
         },
         op => return Err(format!("no client requested {op:?}")),
     })
+}
+
+fn edit(op: &TxnOp, write: Option<WriteId>) -> Result<(Edit, u8), String> {
+    let (edit, path) = match op {
+        TxnOp::Create(CreateTxn { path, data, ephemeral, .. }) => {
+            (if *ephemeral { Edit::CreateEphemeral } else { Edit::Set }, written(path, data.as_deref(), write)?)
+        }
+        TxnOp::SetData(set) => (Edit::Set, written_by(set, write)?),
+        TxnOp::Delete { path } => (Edit::Delete, known(path)?),
+        op => return Err(format!("no client requested {op:?}")),
+    };
+    Ok((edit, path.try_into().expect("nested znodes have small numbers")))
 }
 
 fn is_recipe_op(op: &TxnOp) -> bool {

@@ -52,6 +52,8 @@ pub struct Settings<'a> {
     pub joiners: usize,
     /// `jute.maxbuffer`, if it is to be larger than a few KiB.
     pub request_len_max: Option<usize>,
+    /// Whether the last bytes before a close always arrive. Otherwise a reset can overtake a leader's handover.
+    pub has_half_close: bool,
 }
 
 impl<'a> Settings<'a> {
@@ -87,6 +89,9 @@ impl SimEnsemble {
         let (servers, quality, plan) = (setup.servers, NetworkQuality::LOCAL, FaultPlan::default());
         let config = WorldConfig { seed: seed.number, setup, nodes: servers + 1, quality, plan, detail: seed.detail };
         let run = Rc::new(RefCell::new(Run { world: World::new(config), observer: Observer::new(servers) }));
+        if settings.has_half_close {
+            run.borrow_mut().world.enable_half_close();
+        }
         let mut ensemble = SimEnsemble { run, down: (0..servers).map(|_| None).collect() };
         ensemble.kill(&ensemble.all());
         // The script's own node boots meanwhile.
@@ -158,6 +163,13 @@ impl SimEnsemble {
     /// Changes the size of log segments, for the servers that start from now on.
     pub fn set_segment_kib(&self, segment_kib: u32) {
         self.run.borrow_mut().world.setup_mut().deployment.segment_kib = segment_kib;
+    }
+
+    /// Sets the time for a unit of work, and how often slices are halved, for the servers that start from now on.
+    pub fn set_pace(&self, unit_cost: Micros, slice_halvings: u32) {
+        let mut run = self.run.borrow_mut();
+        let setup = run.world.setup_mut();
+        (setup.unit_cost, setup.deployment.limits.slice_halvings) = (unit_cost, slice_halvings);
     }
 
     /// Switches the checks off, because the script is about to lose acknowledged writes or epochs.
@@ -272,6 +284,11 @@ impl SimEnsemble {
     /// Returns what each server has reported.
     pub fn status(&self) -> Vec<Status> {
         self.run.borrow().observer.servers.clone()
+    }
+
+    /// Returns the number of transactions that leaders have proposed.
+    pub fn proposals(&self) -> usize {
+        self.run.borrow().observer.proposals
     }
 
     /// Calls `look` with the tree of a running server.

@@ -16,6 +16,7 @@ mod durability;
 mod elections;
 mod healing;
 mod heartbeats;
+mod keeper;
 mod learners;
 mod lost_majority;
 mod member_lists;

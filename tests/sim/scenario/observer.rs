@@ -30,13 +30,19 @@ pub struct Status {
 /// The checker of a scenario.
 pub struct Observer {
     pub servers: Vec<Status>,
+    /// The number of transactions that leaders have proposed.
+    pub proposals: usize,
     /// `None` once the script has let the history fork.
     pub checker: Option<EnsembleChecker>,
 }
 
 impl Observer {
     pub fn new(servers: usize) -> Observer {
-        Observer { servers: vec![Status::default(); servers], checker: Some(EnsembleChecker::new(servers, servers, 0)) }
+        Observer {
+            servers: vec![Status::default(); servers],
+            proposals: 0,
+            checker: Some(EnsembleChecker::new(servers, servers, 0)),
+        }
     }
 }
 
@@ -52,6 +58,7 @@ impl Checker<Process> for Observer {
         let status = &mut self.servers[node];
         match &report {
             Report::Serving { leads, .. } => status.set_role(true, leads.is_some()),
+            Report::Proposed { .. } => self.proposals += 1,
             Report::Idle => status.set_role(false, false),
             Report::Exits(why) => status.exit = Some(why.clone()),
             Report::Check(CheckEvent::AdoptsEpoch { is_state_new: true, .. }) => status.snapshots_adopted += 1,

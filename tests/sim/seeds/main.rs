@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "not part of the product")]
 
 mod ensembles;
+mod keeper;
 mod proxies;
 mod recipes;
 mod regressions;

@@ -2,6 +2,7 @@
 //! also has a scenario or a unit test.
 
 use sim::ensemble::disaster::DisasterTrial;
+use sim::ensemble::keeper::KeeperTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::trial::ProxyTrial;
 use sim::ensemble::trial::EnsembleTrial;
@@ -37,6 +38,11 @@ fn a_session_does_not_expire_while_a_busy_server_reads_its_large_request() {
 #[test]
 fn a_leader_hears_its_followers_while_it_closes_many_expired_sessions() {
     assert_passes(&OverloadTrial, [52_000_150]);
+}
+
+#[test]
+fn a_write_waits_for_filtered_lists_of_a_znode_that_was_missing() {
+    assert_passes(&KeeperTrial::new(Profile::Calm, None), [123]);
 }
 
 /// These and the following seeds failed because a check was wrong.

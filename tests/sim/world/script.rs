@@ -32,6 +32,11 @@ impl<N: Node> World<N> {
         self.fault_ends(index);
     }
 
+    /// Makes the last bytes before a graceful close arrive, even if the peer is still sending.
+    pub fn enable_half_close(&mut self) {
+        self.streams.has_half_close = true;
+    }
+
     /// Gives the process on `node` a turn, in which `act` runs.
     pub fn act<T>(&mut self, node: NodeId, act: impl FnOnce(&mut N, &mut Context<'_, N>) -> T) -> T {
         let mut result = None;

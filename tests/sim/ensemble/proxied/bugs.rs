@@ -3,9 +3,13 @@
 
 use proto::jute::{Record, decode, encode};
 use proto::opcode::OpCode;
-use proto::record::{ExistsRequest, ProxyHello, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, xid};
+use proto::record::{
+    DeleteRequest, ExistsRequest, ProxyHello, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, xid,
+};
 
-use crate::ensemble::frames::split;
+use crate::check::nested::NESTED;
+use crate::ensemble::frames::{name, split};
+use crate::ensemble::keeper::wire::REMOVE_RECURSIVE;
 
 /// The xid of the read with which a proxy learns the zxid of an auth packet.
 pub(super) const PROBE_XID: i32 = -10;
@@ -29,10 +33,16 @@ pub enum ProxyBug {
     BackdatesAuth,
     /// A session moves although its member closed the connection deliberately.
     TakesSessionBack,
+    /// A move does not take the connection's extensions along.
+    ForgetsFlags,
+    /// A recursive delete of all nested znodes removes only one branch.
+    RemovesPartly,
 }
 
 impl ProxyBug {
-    /// Every bug.
+    /// The bugs that need clients with Keeper's extensions.
+    pub const KEEPER: [ProxyBug; 2] = [ProxyBug::ForgetsFlags, ProxyBug::RemovesPartly];
+    /// Every other bug.
     pub const ALL: [ProxyBug; 8] = [
         ProxyBug::RepeatsWrites,
         ProxyBug::SkipsSync,
@@ -75,6 +85,8 @@ impl Tamperer {
         match (self.bug, ProxyHello::find(&frame), decode(&frame)) {
             // Without the record that declares a move, the leader cannot refuse it.
             (Some(ProxyBug::TakesSessionBack), Some(hello), Ok(request)) => hello.append_to(request),
+            // The last byte names the client's extensions, and is 0 while the client can still ask for them.
+            (Some(ProxyBug::ForgetsFlags), Some(_), _) if frame.last() != Some(&0) => frame[..frame.len() - 1].to_vec(),
             _ => frame,
         }
     }
@@ -89,6 +101,14 @@ impl Tamperer {
             ProxyBug::SkipsSync if header.op == OpCode::Sync.to_wire() && header.xid < 0 => Some(no_op(header.xid)),
             ProxyBug::RepeatsReads if header.xid > 0 && self.note_sent(header.xid) => Some(no_op(header.xid)),
             ProxyBug::ForgetsAuth if header.xid == xid::AUTH && is_moving => None,
+            ProxyBug::RemovesPartly if header.op == REMOVE_RECURSIVE => {
+                // The limit is in the place of the version, so -1 is the highest.
+                let mut remove: DeleteRequest<'_> = decode(body).expect("the client sends a valid request");
+                if remove.path == Some(name(NESTED.start).into()) && remove.version == -1 {
+                    remove.path = Some(name(NESTED.start + 1).into());
+                }
+                Some(request(header.xid, header.op, &remove))
+            }
             _ => Some(frame),
         }
     }

@@ -14,8 +14,9 @@ use tree::watch_fire::EventKind::{self, ChildrenChanged, Created, DataChanged, D
 
 use super::Reply;
 use crate::check::history::History;
+use crate::check::nested::ancestry;
 use crate::check::state::{State, Trigger};
-use crate::check::{Change, Path, ROOT, Zxid};
+use crate::check::{Change, Path, Zxid};
 use crate::ensemble::frames::{ClientOp, PRIVATE};
 
 /// The transactions that a plain setWatches covered.
@@ -92,6 +93,7 @@ impl<'a> Watcher<'a> {
             _ if reply.err != 0 => {}
             ClientOp::Watch(path) | ClientOp::Read(path, true) => self.watch_data(path, Watch::Data),
             ClientOp::List(path, true) => _ = self.watches.insert((path, Watch::Child)),
+            ClientOp::Batch(batch) => self.watches.extend(batch.watched().map(|path| (path, Watch::Child))),
             ClientOp::AddWatch(path, false) => _ = self.watches.insert((path, Watch::Persistent)),
             ClientOp::AddWatch(path, true) => _ = self.watches.insert((path, Watch::Recursive)),
             _ => {}
@@ -161,9 +163,9 @@ impl<'a> Watcher<'a> {
     /// Returns the watches that report an event.
     fn firing(&self, event: Trigger) -> impl Iterator<Item = Watch> {
         let (Trigger { kind, path, .. }, is_readable) = (event, is_readable(event, self.private_after.0));
-        let recursive = [path, ROOT].map(|path| (path, Watch::Recursive));
+        let recursive = ancestry(path).map(|path| (path, Watch::Recursive));
         let own = one_shots(kind).iter().chain(&[Watch::Persistent]).map(move |watch| (path, *watch));
-        own.chain(recursive.into_iter().filter(move |_| kind != ChildrenChanged))
+        own.chain(recursive.filter(move |_| kind != ChildrenChanged))
             .filter(move |entry| is_readable && self.watches.contains(entry))
             .map(|(_, watch)| watch)
     }

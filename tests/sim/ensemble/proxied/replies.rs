@@ -1,6 +1,6 @@
 //! Checks that each reply has the error and the metadata that the history implies.
 //!
-//! The checks of direct connections cover the order of replies, the values that are read, and acknowledged writes.
+//! The checks of direct connections cover the order of replies, the values that are read, batches, and acknowledged writes.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +98,12 @@ impl Truth<'_> {
         }
         // These errors do not depend on the tree. A member whose disk is full reports a system error.
         let is_unavailable = [Code::SessionExpired, Code::SystemError].iter().any(|code| code.to_i32() == err);
-        if is_unavailable || matches!(op, ClientOp::Join { .. } | ClientOp::Leave(_) | ClientOp::RemoveWatches(_)) {
+        if is_unavailable
+            || matches!(
+                op,
+                ClientOp::Join { .. } | ClientOp::Leave(_) | ClientOp::RemoveWatches(_) | ClientOp::Batch(_)
+            )
+        {
             return Ok(());
         }
         let expected = self.error_of(op, zxid - Zxid::from(applied.is_some()), is_authenticated);

@@ -12,7 +12,7 @@ use super::{HEADER_PORT, ProxySetup};
 use crate::ensemble::checker::EnsembleChecker;
 use crate::ensemble::lineage::LineageChecker;
 use crate::ensemble::trial::{BOUND, EnsembleTrial, LEADER_BOUND, RunParams, check_end};
-use crate::ensemble::{Process, log_capture};
+use crate::ensemble::{Process, Setup, log_capture};
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
 use crate::network::NodeId;
 use crate::run::{Outcome, Trial};
@@ -46,7 +46,7 @@ impl ProxyTrial {
     }
 
     /// Returns whether the proxies must hide all faults of the profile.
-    fn is_seamless(&self) -> bool {
+    pub fn is_seamless(&self) -> bool {
         matches!(self.ensemble.profile, Profile::Calm | Profile::Rolling)
     }
 
@@ -138,8 +138,16 @@ impl Trial for ProxyTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        self.play_with(|_| (), seed, plan, detail)
+    }
+}
+
+impl ProxyTrial {
+    /// Runs one seed after `adjust` has changed its setup.
+    pub fn play_with(&self, adjust: impl FnOnce(&mut Setup), seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         log_capture::fail_on_protocol_violation();
-        let (RunParams { setup, nodes, quality, .. }, proxies) = self.draw(&mut Random::new(seed));
+        let (RunParams { mut setup, nodes, quality, .. }, proxies) = self.draw(&mut Random::new(seed));
+        adjust(&mut setup);
         let (servers, profile) = (setup.servers, self.ensemble.profile);
         // A plan that is being shrunk may leave a session's member untouched.
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
