@@ -14,12 +14,15 @@ use crate::under_test;
 const JAVA: usize = 2;
 
 fn settings() -> ensemble::Settings {
-    ensemble::Settings::new().property(SETTING, "all").property("ringkeeper.suspectAfterMs", 60_000)
+    ensemble::Settings::new().property("ringkeeper.suspectAfterMs", 60_000)
 }
 
 #[test]
 fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
-    let settings = settings().line("localSessionsEnabled", true).line("localSessionsUpgradingEnabled", true);
+    let settings = settings()
+        .property(SETTING, "all")
+        .line("localSessionsEnabled", true)
+        .line("localSessionsUpgradingEnabled", true);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
     ensemble.make_leader(0);
     let mut session = open(ensemble.address(1));
@@ -43,7 +46,7 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
 
 #[test]
 fn the_proxy_moves_a_session_only_to_a_member_with_its_extensions() {
-    let mut ensemble = Ensemble::prepare(&vec![under_test(); 3], ensemble::Settings::new());
+    let mut ensemble = Ensemble::prepare(&vec![under_test(); 3], settings());
     for (member, offered) in ["all", "all", "reads"].into_iter().enumerate() {
         ensemble.change_settings(member, |settings| settings.line(SETTING, offered));
         ensemble.spawn(member);

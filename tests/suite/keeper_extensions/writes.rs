@@ -100,8 +100,10 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/q", 10_000)), Err(code::NOT_EMPTY));
     assert_eq!(call(&mut session, numbered(REMOVE_RECURSIVE, "/", -1)), Err(code::BAD_ARGUMENTS));
     // The first batch must wait for this write, which forbids it.
+    server.send_signal("STOP");
     session.send(opcode::SET_ACL, &permissions("/", ADMIN));
     session.send(opcode::MULTI, &drop_if("/q", 0));
+    server.send_signal("CONT");
     assert_eq!([(); 2].map(|()| session.receive_reply().unwrap().body)[1], errors(&[0, code::NO_AUTH]));
     set_permissions(&mut session, "/", ALL_PERMISSIONS);
     assert_eq!(session.call(opcode::GET_ALL_CHILDREN_NUMBER, &path("/q")), Ok(2020_i32.to_be_bytes().into()));
