@@ -18,8 +18,7 @@ const DATA_MIN_DIVISOR: u64 = 8;
 pub struct AddedSettings {
     /// `ringkeeper.dataMemoryMb`: the limit for one copy of the tree, in bytes; 0 means no limit. Default `None` (`auto`).
     pub data_limit_bytes: Option<u64>,
-    /// `ringkeeper.keeperExtensions`: what a client gets that reads ClickHouse Keeper's feature flags. Default `Reads`.
-    pub keeper_extensions: Extensions,
+    keeper_extensions: Extensions,
     /// `ringkeeper.leaderPriority`: from 0 to 100. A leader hands over to a voter with a higher one. Default 1.
     pub leader_priority: u8,
     /// `observerMasterPort`: the port on which a voter accepts ZooKeeper observers. Default `None`.
@@ -48,6 +47,11 @@ impl LocalSettings {
         let others_mib = u64::from(self.connection_memory_mib) + u64::from(self.result_buffer_mib) * frontends as u64;
         auto_data_mib(tuning::cgroup::memory_bytes() >> 20, others_mib, trees as u64) << 20
     }
+}
+
+/// Returns `ringkeeper.keeperExtensions`. It is not a public field, because that would make its type part of the stable API.
+pub fn keeper_extensions(added: &AddedSettings) -> Extensions {
+    added.keeper_extensions
 }
 
 fn auto_data_mib(available_mib: u64, others_mib: u64, trees: u64) -> u64 {

@@ -55,9 +55,9 @@ impl<H: Host> ExecutorState<H> {
         let now = Now::read();
         let ExecutorContext { config, added, layout, shared, frontend_count, .. } = self.context.clone();
         let settings = FrontendSettings::new(config, layout, &self.paths.base, &self.paths.log_base, now.monotonic);
+        let extensions = config::keeper_extensions(&added);
         let result_buffer_bytes = settings.result_buffer_bytes.min(H::limits().result_buffer_bytes_max);
-        let settings =
-            Rc::new(FrontendSettings { result_buffer_bytes, extensions: added.keeper_extensions, ..settings });
+        let settings = Rc::new(FrontendSettings { result_buffer_bytes, extensions, ..settings });
         let replica = replica.map(|ends| {
             let (links, log) = (ends.to_link, self.log.as_ref().filter(|_| !self.context.has_peers));
             let log = LogPort::new(
