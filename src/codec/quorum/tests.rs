@@ -123,7 +123,7 @@ fn a_priority_is_one_number_from_a_learner() {
 #[test]
 fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
     let leader = |is_ringkeeper| encoded(&PeerPacket::Zab(Packet::LeaderInfo { epoch: Epoch::new(7), is_ringkeeper }));
-    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(Capabilities(8 | 16 | 32)));
+    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(Capabilities(8 | 16 | 32 | 64)));
     assert_eq!(announced_capabilities(&raw(&leader(false))), None);
     let earlier_build = RawPacket { data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")), ..raw(&leader(true)) };
     assert_eq!(announced_capabilities(&earlier_build), Some(Capabilities(0)));
