@@ -102,7 +102,7 @@ impl Tamperer {
             ProxyBug::RepeatsReads if header.xid > 0 && self.note_sent(header.xid) => Some(no_op(header.xid)),
             ProxyBug::ForgetsAuth if header.xid == xid::AUTH && is_moving => None,
             ProxyBug::RemovesPartly if header.op == REMOVE_RECURSIVE => {
-                // The limit is in the place of the version, so -1 is the highest.
+                // The record has the layout of a delete. A `version` of -1 is the limit `u32::MAX`.
                 let mut remove: DeleteRequest<'_> = decode(body).expect("the client sends a valid request");
                 if remove.path == Some(name(NESTED.start).into()) && remove.version == -1 {
                     remove.path = Some(name(NESTED.start + 1).into());
