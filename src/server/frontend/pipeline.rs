@@ -2,6 +2,7 @@
 //!
 //! A reply needs a [`Turn`]. Only the pipeline creates one, only for its oldest request, and only after the previous turn has
 //! ended with a reply. Replies can therefore be neither reordered nor skipped: if a request gets none, no later one does.
+//! A recursive delete may end its turn without a reply, to be submitted again. It is then the only request.
 //!
 //! A write is sent to the replica without waiting for earlier requests. Those must be answered before it is applied, or an
 //! earlier read would see it. `responder.rs` ensures this by completing a long reply at once. That makes other clients

@@ -27,7 +27,7 @@ use crate::mailbox::messages::ConnId;
 
 /// The units of work for one slice of a long reply.
 const STEP_UNITS: u64 = 128;
-/// The most slices of a multiRead that are written without a pause: about 100 ms, which is safe for heartbeats.
+/// The most slices of a multiRead that are written without a pause: about 100 ms for each reply.
 const HURRIED_SLICES_MAX: usize = 512;
 /// Without the extensions no list is filtered, so slices are shorter. These are enough for 64 MiB of ordinary names.
 const HURRIED_PLAIN_SLICES_MAX: usize = 16 * HURRIED_SLICES_MAX;
