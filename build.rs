@@ -1,12 +1,10 @@
-//! Sets a linker flag, and passes the checkout's commit to `ringkeeper version`.
+//! Passes the checkout's commit to `ringkeeper version`.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    // Redirect liburing's ring setup to the wrapper in `tuning`, so that `tuning::set_cooperative` can add flags.
-    println!("cargo:rustc-link-arg-bins=-Wl,--wrap=__sys_io_uring_setup");
     println!("cargo:rustc-env=RINGKEEPER_COMMIT={}", commit().unwrap_or_default());
 }
 

@@ -129,8 +129,7 @@ impl Listener {
     /// If the listening socket itself is broken.
     ///
     /// # Cancel safety
-    /// A connection that arrives during cancellation may be leaked without being closed. Cancel only when the server
-    /// stops.
+    /// If cancelled, no connection is lost.
     pub async fn accept(&self) -> io::Result<Connection> {
         loop {
             if let Ok(connection) = self.accept_any().await?.bind(&self.pool) {

@@ -31,7 +31,6 @@ pub mod topology;
 pub use driver::Driver;
 pub use layout::{Group, Layout, LayoutParseError};
 pub use placement::{Executor, Neighbors, Pin, Plan, PlanError, PlanOptions, Role, plan, serving_cores_max};
-pub use sys::ring::{Cooperation, cooperation, set_cooperative};
 pub use topology::{Cpu, Machine};
 
 // Names from earlier releases.

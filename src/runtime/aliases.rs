@@ -9,9 +9,9 @@ pub fn builder(planned: &tuning::Executor) -> Result<LocalExecutorBuilder, Runti
     glommio_driver::builder(planned).map_err(RuntimeError::of_glommio)
 }
 
-/// Creates an executor on this thread. `polls` is whether it spins before it sleeps.
-pub fn make(builder: LocalExecutorBuilder, polls: bool) -> Result<LocalExecutor, RuntimeError> {
-    glommio_driver::make(builder, polls).map_err(RuntimeError::of_glommio)
+/// Creates an executor on this thread. The builder alone decides whether it polls.
+pub fn make(builder: LocalExecutorBuilder, _polls: bool) -> Result<LocalExecutor, RuntimeError> {
+    glommio_driver::make(builder).map_err(RuntimeError::of_glommio)
 }
 
 /// Runs a future on an executor.

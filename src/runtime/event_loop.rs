@@ -14,7 +14,7 @@
 mod epoll;
 mod scheduler;
 pub(crate) mod simulated;
-mod timers;
+pub(crate) mod timers;
 
 use std::cell::RefCell;
 use std::io;

@@ -114,7 +114,7 @@ impl DriverState {
         let spin = Duration::from_micros(planned.spin_us.into());
         let state = match driver {
             Driver::Glommio => glommio_driver::builder(planned)
-                .and_then(|builder| glommio_driver::make(builder, !spin.is_zero()))
+                .and_then(glommio_driver::make)
                 .map(|executor| DriverState::Glommio { executor, has_many_sockets: planned.holds(Role::Serve) }),
             Driver::Uring => pin(&planned.pin).and_then(|()| EventLoop::on_io_uring(spin)).map(DriverState::EventLoop),
             Driver::Epoll => pin(&planned.pin).and_then(|()| EventLoop::on_epoll(spin)).map(DriverState::EventLoop),

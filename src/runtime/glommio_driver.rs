@@ -1,11 +1,13 @@
-//! Configures and runs glommio executors, and works around two problems of glommio 0.9.
+//! Configures and runs glommio executors, and works around their lost wake-ups.
+
+pub(crate) mod timers;
 
 use std::io;
 use std::time::Duration;
 
 use glommio::{CpuSet, GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use rustix::process::{Resource, getrlimit};
-use tuning::{Cooperation, Pin};
+use tuning::Pin;
 
 use crate::sys::uring;
 
@@ -17,7 +19,7 @@ const LOCKED_MEMORY_MIN_BYTES: u64 = 512 << 10;
 
 /// The preemption interval, set so long that the timer effectively never fires.
 ///
-/// If the timer fires between polling the ring and running tasks, glommio 0.9 runs no task and sleeps until the next
+/// If the timer fires between polling the ring and running tasks, glommio runs no task and sleeps until the next
 /// event, even though tasks are runnable. That event may never come. glommio's limit on the number of completions has
 /// the same effect, but only [`RING_DEPTH`] simultaneous completions reach it, and [`pulse`] ends the sleep that
 /// follows.
@@ -48,9 +50,9 @@ pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBui
     })
 }
 
-/// Creates an executor on this thread. `polls` is whether it spins before it sleeps.
-pub(crate) fn make(builder: LocalExecutorBuilder, polls: bool) -> io::Result<LocalExecutor> {
-    // glommio panics if io_uring is blocked or lacks an operation.
+/// Creates an executor on this thread.
+pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
+    // glommio would remember a failed probe for the rest of the process, even a temporary one.
     uring::probe()?;
     if let Some(limit) = getrlimit(Resource::Memlock).current.filter(|&limit| limit < LOCKED_MEMORY_MIN_BYTES) {
         let (limit_kib, needed_kib) = (limit >> 10, LOCKED_MEMORY_MIN_BYTES >> 10);
@@ -58,21 +60,7 @@ pub(crate) fn make(builder: LocalExecutorBuilder, polls: bool) -> io::Result<Loc
             "locked memory is limited to {limit_kib} KiB, and it needs {needed_kib}"
         )));
     }
-    if !polls {
-        tuning::set_cooperative();
-    }
-    let executor = builder.make().map_err(|error| io::Error::other(error.to_string()))?;
-    match tuning::cooperation() {
-        Cooperation::Unlinked => tracing::warn!(
-            "this binary was linked without `--wrap=__sys_io_uring_setup` (see build.rs): it works, but the \
-                 kernel interrupts it more often than necessary"
-        ),
-        Cooperation::Refused => {
-            tracing::debug!("this kernel interrupts executors on every I/O completion; Linux 5.19 and later avoid that")
-        }
-        Cooperation::Unasked | Cooperation::Granted => {}
-    }
-    Ok(executor)
+    builder.make().map_err(|error| io::Error::other(error.to_string()))
 }
 
 /// Runs a future on an executor. One with few sockets cannot reach the limit on completions, and needs no [`pulse`].
@@ -94,6 +82,6 @@ pub(crate) fn into_io_error<T>(error: GlommioError<T>) -> io::Error {
 /// Wakes the executor periodically, which bounds the stall described at [`PREEMPT`].
 async fn pulse() {
     loop {
-        glommio::timer::sleep(PULSE).await;
+        crate::sleep(PULSE).await;
     }
 }

@@ -3,7 +3,6 @@
 //! Socket options are set on the descriptor, which a [simulated](crate::environment) socket does not have. A connection
 //! moves between executors as an [`Unbound`].
 
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,7 +13,8 @@ use std::time::Duration;
 use std::{fmt, io, io::IoSlice};
 
 use futures_lite::{AsyncRead, AsyncWrite};
-use glommio::net::{TcpListener, TcpStream};
+use glommio::io::PollableFd;
+use glommio::net::TcpStream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::net::{self, AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, SocketFlags, SocketType};
@@ -49,13 +49,8 @@ enum UnboundKind {
 pub struct Listener(ListenerKind);
 
 enum ListenerKind {
-    /// glommio does not give up the descriptor of an accepted connection, so it must be duplicated. If that fails, the
-    /// connection is kept in `accepted` for the next attempt.
-    Glommio {
-        socket: OwnedFd,
-        listener: TcpListener,
-        accepted: RefCell<Option<Box<SharedStream>>>,
-    },
+    /// glommio's own listener keeps the descriptors that it accepts. On older kernels it also spins while it is idle.
+    Glommio(PollableFd<OwnedFd>),
     EventLoop(Registration),
     Simulated(Box<dyn SimulatedListener>),
 }
@@ -249,14 +244,10 @@ impl Listener {
     /// # Errors
     /// The process is out of file descriptors or memory.
     pub fn new(socket: OwnedFd) -> io::Result<Listener> {
-        let event_loop = EventLoop::current();
-        // glommio needs a blocking socket, because io_uring's accept would return immediately on a non-blocking one.
-        ioctl_fionbio(&socket, event_loop.is_some())?;
-        Ok(Listener(match event_loop {
+        ioctl_fionbio(&socket, true)?;
+        Ok(Listener(match EventLoop::current() {
             Some(event_loop) => ListenerKind::EventLoop(event_loop.register(socket)?),
-            None => {
-                ListenerKind::Glommio { listener: adopt(socket.try_clone()?), socket, accepted: RefCell::default() }
-            }
+            None => ListenerKind::Glommio(PollableFd::new(socket).map_err(into_io_error)?),
         }))
     }
 
@@ -277,7 +268,7 @@ impl Listener {
     /// The system call fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
-            ListenerKind::Glommio { socket, .. } => Ok(net::getsockname(socket)?.try_into()?),
+            ListenerKind::Glommio(socket) => Ok(net::getsockname(socket.get_ref())?.try_into()?),
             ListenerKind::EventLoop(Registration { source, .. }) => Ok(net::getsockname(source)?.try_into()?),
             ListenerKind::Simulated(listener) => Ok(listener.local_addr()),
         }
@@ -289,20 +280,15 @@ impl Listener {
     /// As accept(2). After most errors, the listener can be used again.
     ///
     /// # Cancel safety
-    /// On glommio, a connection that arrives during cancellation may be leaked without being closed.
+    /// If cancelled, no connection has been accepted.
     pub async fn accept(&self) -> io::Result<Unbound> {
         match &self.0 {
-            ListenerKind::Glommio { listener, accepted, .. } => {
-                let stream = match accepted.take() {
-                    Some(stream) => stream,
-                    None => Box::new(SharedStream::new(listener.accept().await.map_err(into_io_error)?)),
-                };
-                stream
-                    .as_fd()
-                    .try_clone_to_owned()
-                    .map(Unbound::from)
-                    .inspect_err(|_| drop(accepted.replace(Some(stream))))
-            }
+            ListenerKind::Glommio(socket) => loop {
+                match net::accept_with(socket.get_ref(), SocketFlags::CLOEXEC) {
+                    Err(Errno::AGAIN) => socket.readable().await.map_err(into_io_error)?,
+                    accepted => return Ok(Unbound::from(accepted?)),
+                }
+            },
             ListenerKind::EventLoop(Registration { source, .. }) => {
                 poll_fn(|cx| source.poll_read(cx, || net::accept_with(source, SocketFlags::CLOEXEC)))
                     .await
@@ -319,7 +305,7 @@ impl Drop for Listener {
     /// Stops listening at once. A ring keeps the socket open until it has cancelled its request.
     fn drop(&mut self) {
         match &self.0 {
-            ListenerKind::Glommio { socket, .. } => _ = net::shutdown(socket, Shutdown::Read),
+            ListenerKind::Glommio(socket) => _ = net::shutdown(socket.get_ref(), Shutdown::Read),
             ListenerKind::EventLoop(Registration { source, .. }) => _ = net::shutdown(source, Shutdown::Read),
             ListenerKind::Simulated(_) => {}
         }

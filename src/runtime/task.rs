@@ -2,9 +2,10 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::Instant;
 
 use crate::event_loop::EventLoop;
+use crate::glommio_driver;
 
 /// A spawned task. Awaiting it returns the task's output, and dropping it cancels the task.
 #[derive(Debug)]
@@ -37,7 +38,7 @@ pub async fn yield_now() {
     match EventLoop::current() {
         Some(event_loop) => event_loop.scheduler.yield_now().await,
         // glommio polls its rings only when no task is runnable, so a task that merely woke itself would starve I/O.
-        None => glommio::timer::sleep(Duration::from_micros(1)).await,
+        None => glommio_driver::timers::wait_until(Instant::now()).await,
     }
 }
 

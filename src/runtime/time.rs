@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 
 use crate::event_loop::EventLoop;
+use crate::glommio_driver;
 
 /// Longer sleeps are shortened to this, so that their deadline cannot overflow.
 const SLEEP_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
@@ -24,7 +25,7 @@ pub async fn sleep(time: Duration) {
 pub async fn sleep_until(deadline: Instant) {
     match EventLoop::current() {
         Some(event_loop) => event_loop.timers.wait_until(deadline).await,
-        None => glommio::timer::sleep(deadline.saturating_duration_since(Instant::now())).await,
+        None => glommio_driver::timers::wait_until(deadline).await,
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Timers {
 struct CancelOnDrop<'t>(&'t Timers, Key);
 
 impl Timers {
-    /// Creates the timers. `timerfd` ends the loop's sleep; a loop that never sleeps needs none.
+    /// Creates the timers. `timerfd` ends the loop's sleep; a simulated loop and glommio need none.
     pub fn new(timerfd: Option<OwnedFd>) -> Timers {
         Timers { waiting: RefCell::default(), serial: Cell::new(0), timerfd, armed: Cell::new(None) }
     }

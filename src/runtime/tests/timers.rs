@@ -2,14 +2,16 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use proptest::prelude::*;
 
-use super::{any_driver, cases, on_each_driver, on_event_loop, run_on};
+use super::{any_driver, cases, executor, on_each_driver, run_on, watched};
 use crate::event_loop::EventLoop;
-use crate::{Driver, sleep, sleep_until, spawn, timeout, yield_now};
+use crate::{Driver, glommio_driver, sleep, sleep_until, spawn, timeout, yield_now};
 
 const FOREVER: Duration = Duration::MAX;
 
@@ -25,9 +27,8 @@ proptest! {
         run_on(driver, async move || {
             let (begin, fired) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
             let start = |&(delay_us, is_cancelled): &(u64, bool)| {
-                // glommio completes a sleep at once if its deadline has passed, which is before we could cancel it.
-                let extra = Duration::from_secs(if is_cancelled && driver == Driver::Glommio { 3600 } else { 0 });
-                let (deadline, fired) = (begin + Duration::from_micros(delay_us) + extra, Rc::clone(&fired));
+                let deadline = begin + Duration::from_micros(delay_us);
+                let fired = Rc::clone(&fired);
                 let task = spawn(async move {
                     sleep_until(deadline).await;
                     assert!(Instant::now() >= deadline);
@@ -41,10 +42,11 @@ proptest! {
             sleep_until(begin + Duration::from_millis(3)).await;
             let mut expected: Vec<u64> = timers.iter().filter(|timer| !timer.1).map(|timer| timer.0).collect();
             expected.sort_unstable();
-            match EventLoop::current() {
-                Some(event_loop) => assert_eq!(event_loop.timers.len(), 0, "cancelled timers are removed"),
-                None => fired.borrow_mut().sort_unstable(),
-            }
+            let waiting = match EventLoop::current() {
+                Some(event_loop) => event_loop.timers.len(),
+                None => glommio_driver::timers::waiting_count(),
+            };
+            assert_eq!(waiting, 0, "cancelled timers are removed");
             assert_eq!(fired.take(), expected);
         });
     }
@@ -87,9 +89,53 @@ fn timeout_returns_the_output_or_none() {
 
 #[test]
 fn a_timer_wakes_the_task_that_polled_it_last() {
-    on_event_loop(async || {
+    on_each_driver(async || {
         let mut timer = Box::pin(sleep(Duration::from_millis(1)));
         assert!(future::poll_once(&mut timer).await.is_none());
         spawn(timer).await;
+    });
+}
+
+/// glommio's own timer registers the waker at every poll, and cancels only the last registration.
+#[test]
+fn a_timer_holds_one_waker_however_often_it_is_polled() {
+    struct Counted;
+    impl Wake for Counted {
+        fn wake(self: Arc<Self>) {}
+    }
+    on_each_driver(async || {
+        let counted = Arc::new(Counted);
+        let mut timer = Box::pin(sleep(FOREVER));
+        for _ in 0..100 {
+            let waker = Waker::from(Arc::clone(&counted));
+            assert!(timer.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        }
+        assert_eq!(Arc::strong_count(&counted), 2);
+        drop(timer);
+        assert_eq!(Arc::strong_count(&counted), 1);
+    });
+}
+
+#[test]
+fn timers_of_the_same_duration_share_one_of_glommios() {
+    run_on(Driver::Glommio, async || {
+        let mut sleepers = Vec::new();
+        for _ in 0..1_000 {
+            sleepers.push(spawn(sleep(Duration::from_secs(1_000))));
+            sleepers.push(spawn(sleep(Duration::from_secs(500))));
+            yield_now().await;
+        }
+        assert_eq!(glommio_driver::timers::waiting_count(), 2_000);
+        assert_eq!(glommio_driver::timers::alarm_count(), 2);
+    });
+}
+
+#[test]
+fn a_timer_that_an_earlier_executor_left_does_not_stop_the_next_ones() {
+    watched(|| {
+        for driver in Driver::ALL {
+            executor(driver, 0).run(async { spawn(sleep(Duration::from_millis(1))).detach() });
+            executor(driver, 0).run(sleep(Duration::from_millis(2)));
+        }
     });
 }

@@ -118,7 +118,7 @@ fn dependencies_follow_the_arrows() {
 
 #[test]
 fn crates_stay_clear_of_heavy_dependencies() {
-    let of_the_client = ["glommio", "tokio", "hyper", "regex", "x509-parser", "ringkeeper-server"];
+    let of_the_client = ["glommio-ng", "tokio", "hyper", "regex", "x509-parser", "ringkeeper-server"];
     let of_the_server = [
         "clap",
         "minijinja",
@@ -134,8 +134,8 @@ fn crates_stay_clear_of_heavy_dependencies() {
     let rules: [(&str, &[&str]); 6] = [
         ("ringkeeper-client", &of_the_client),
         ("ringkeeper-recipe", &of_the_client),
-        ("ringkeeper-cli", &["glommio", "ringkeeper-server"]),
-        ("ringkeeper-proto", &["glommio", "tokio"]),
+        ("ringkeeper-cli", &["glommio-ng", "ringkeeper-server"]),
+        ("ringkeeper-proto", &["glommio-ng", "tokio"]),
         ("ringkeeper-server", &of_the_server),
         (SUPPORT, &["ringkeeper-proto", "ringkeeper-ids"]),
     ];
@@ -156,7 +156,7 @@ fn crates_stay_clear_of_heavy_dependencies() {
 fn only_the_runtime_depends_on_a_driver() {
     let lock = read("Cargo.lock");
     let packages = lock["package"].as_array().expect("a list");
-    for library in ["glommio", "io-uring", "async-task"] {
+    for library in ["glommio-ng", "io-uring", "async-task"] {
         let uses = |package: &&Value| {
             let mut listed = package.get("dependencies").and_then(Value::as_array).into_iter().flatten();
             listed.any(|name| name.as_str().and_then(|name| name.split(' ').next()) == Some(library))
