@@ -5,8 +5,10 @@ use sim::ensemble::forger::ForgedTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::trial::{EnsembleTrial, StaleListTrial};
 use sim::faults::Profile;
-use sim::run::{Trial, assert_passes, first_failure};
+use sim::run::{Trial, assert_passes};
 use sim::trace::Detail;
+
+use crate::find_bug;
 
 /// Defines a test for each profile, with its number of seeds.
 macro_rules! keeps_its_guarantees {
@@ -45,14 +47,14 @@ fn a_busy_leader_keeps_its_followers() {
 
 #[test]
 fn a_forged_confirmation_is_found_as_a_stale_sync() {
-    let found = first_failure(&ForgedTrial { profile: Profile::Isolation }, 1..=500);
+    let found = find_bug(&ForgedTrial { profile: Profile::Isolation }, 40, 1..=500);
     let (seed, message) = found.expect("a deposed leader answers a sync");
     assert!(message.starts_with("stale sync"), "seed {seed}: {message}");
 }
 
 #[test]
 fn a_member_that_trusts_a_stale_list_is_found() {
-    let (seed, message) = first_failure(&StaleListTrial, 1..=200).expect("a member votes without the list in effect");
+    let (seed, message) = find_bug(&StaleListTrial, 9, 1..=200).expect("a member votes without the list in effect");
     assert!(message.contains("member lists"), "seed {seed}: {message}");
 }
 

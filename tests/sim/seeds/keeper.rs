@@ -8,14 +8,16 @@ use sim::ensemble::keeper::wire::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTER
 use sim::ensemble::keeper::{KeeperTrial, Reached};
 use sim::ensemble::proxied::bugs::ProxyBug;
 use sim::faults::Profile;
-use sim::run::{assert_passes, first_failure};
+use sim::run::assert_passes;
+
+use crate::find_bug;
 
 /// The number of seeds for each profile.
 const SEEDS: u64 = 2;
 
 /// Asserts that `check` reports the bug. Only even seeds have proxies.
-fn is_found(bug: ProxyBug, profile: Profile, check: &str) {
-    let found = first_failure(&KeeperTrial::new(profile, Some(bug)), (2..200).step_by(2));
+fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, check: &str) {
+    let found = find_bug(&KeeperTrial::new(profile, Some(bug)), known_seed, (2..200).step_by(2));
     let (seed, message) = found.expect("some seed fails");
     assert!(message.starts_with(check), "seed {seed}: {message}");
 }
@@ -46,10 +48,10 @@ fn seeds_reach_every_extension_and_keep_the_guarantees() {
 
 #[test]
 fn a_move_that_loses_the_extensions_is_found() {
-    is_found(ProxyBug::ForgetsFlags, Profile::Failovers, "panicked: dialect");
+    is_found(ProxyBug::ForgetsFlags, Profile::Failovers, 2, "panicked: dialect");
 }
 
 #[test]
 fn a_recursive_delete_that_leaves_znodes_behind_is_found() {
-    is_found(ProxyBug::RemovesPartly, Profile::Calm, "effects");
+    is_found(ProxyBug::RemovesPartly, Profile::Calm, 2, "effects");
 }

@@ -8,3 +8,18 @@ mod proxies;
 mod recipes;
 mod regressions;
 mod replay;
+
+use sim::run::{Trial, first_failure};
+
+/// Returns a seed that finds the injected bug of `trial`, and the violation.
+///
+/// The search starts with `known_seed`, which found it before. A change to the server or the simulator alters the runs,
+/// so it goes on with `seeds`, and prints the one to record instead.
+fn find_bug(trial: &impl Trial, known_seed: u64, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
+    let others = seeds.into_iter().filter(|&seed| seed != known_seed);
+    let (seed, message) = first_failure(trial, [known_seed].into_iter().chain(others))?;
+    if seed != known_seed {
+        println!("seed {known_seed} did not find the bug, but seed {seed} did; make that the known seed");
+    }
+    Some((seed, message))
+}

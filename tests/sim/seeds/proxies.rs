@@ -5,8 +5,10 @@ use proxy::core::{MoveCause, Stats};
 use sim::ensemble::proxied::bugs::ProxyBug;
 use sim::ensemble::proxied::trial::ProxyTrial;
 use sim::faults::Profile;
-use sim::run::{Trial, assert_passes, first_failure};
+use sim::run::{Trial, assert_passes};
 use sim::trace::Detail;
+
+use crate::find_bug;
 
 /// The number of seeds within which an injected bug must be found. The search ends at the first failure.
 const SEEDS_TO_FIND_MAX: u64 = 1000;
@@ -18,9 +20,9 @@ fn passes(profile: Profile, seeds: u64) -> Stats {
 }
 
 /// Asserts that one of `checks` reports the bug.
-fn is_found(bug: ProxyBug, profile: Profile, checks: &[&str]) {
+fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, checks: &[&str]) {
     let trial = ProxyTrial::new(profile, Some(bug));
-    let (seed, message) = first_failure(&trial, 1..=SEEDS_TO_FIND_MAX).expect("some seed fails");
+    let (seed, message) = find_bug(&trial, known_seed, 1..=SEEDS_TO_FIND_MAX).expect("some seed fails");
     assert!(checks.iter().any(|check| message.starts_with(check)), "seed {seed}: {message}");
 }
 
@@ -48,40 +50,40 @@ fn a_seed_determines_the_run() {
 
 #[test]
 fn a_repeated_write_is_found() {
-    is_found(ProxyBug::RepeatsWrites, Profile::Rolling, &["session order", "exactly once"]);
+    is_found(ProxyBug::RepeatsWrites, Profile::Rolling, 5, &["session order", "exactly once"]);
 }
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    is_found(ProxyBug::SkipsSync, Profile::Failovers, &["session order", "exactly once", "going back"]);
+    is_found(ProxyBug::SkipsSync, Profile::Failovers, 42, &["session order", "exactly once", "going back"]);
 }
 
 #[test]
 fn a_read_that_is_repeated_after_a_later_write_is_found() {
-    is_found(ProxyBug::RepeatsReads, Profile::Failovers, &["going back"]);
+    is_found(ProxyBug::RepeatsReads, Profile::Failovers, 1, &["going back"]);
 }
 
 #[test]
 fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
-    is_found(ProxyBug::LosesEvents, Profile::Failovers, &["lost event"]);
+    is_found(ProxyBug::LosesEvents, Profile::Failovers, 1, &["lost event"]);
 }
 
 #[test]
 fn a_repeated_event_is_found() {
-    is_found(ProxyBug::RepeatsEvents, Profile::Rolling, &["extra event"]);
+    is_found(ProxyBug::RepeatsEvents, Profile::Rolling, 1, &["extra event"]);
 }
 
 #[test]
 fn a_move_that_loses_an_identity_is_found() {
-    is_found(ProxyBug::ForgetsAuth, Profile::Rolling, &["identities", "lost event"]);
+    is_found(ProxyBug::ForgetsAuth, Profile::Rolling, 1, &["identities", "lost event"]);
 }
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, &["extra event"]);
+    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, 36, &["extra event"]);
 }
 
 #[test]
 fn taking_a_session_back_is_found() {
-    is_found(ProxyBug::TakesSessionBack, Profile::Calm, &["seamless", "session order", "late write"]);
+    is_found(ProxyBug::TakesSessionBack, Profile::Calm, 5, &["seamless", "session order", "late write"]);
 }

@@ -5,7 +5,9 @@ use client::injected_bug::InjectedClientBug;
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
-use sim::run::{assert_passes, first_failure};
+use sim::run::assert_passes;
+
+use crate::find_bug;
 
 const SEEDS: u64 = 8;
 /// The number of seeds within which each injected bug must be detected.
@@ -26,25 +28,26 @@ fn recipes_keep_their_guarantees_under_faults() {
 fn injected_bugs_are_detected() {
     let blind = ClientBug::Session(InjectedClientBug::RepeatsBlindly);
     let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
-    for (recipe, mistake) in [
-        (Recipe::Lock, blind),
-        (Recipe::Lock, wrong_watch),
-        (Recipe::Lock, ClientBug::NoFencing),
-        (Recipe::Election, blind),
-        (Recipe::Election, wrong_watch),
-        (Recipe::Semaphore, blind),
-        (Recipe::Counter, blind),
-        (Recipe::Queue, blind),
-        (Recipe::Topic, blind),
-        (Recipe::Topic, wrong_watch),
-        (Recipe::Barrier, wrong_watch),
-        (Recipe::Cache, ClientBug::TornRead),
-        (Recipe::Candidate, blind),
+    for (recipe, mistake, known_seed) in [
+        (Recipe::Lock, blind, 10),
+        (Recipe::Lock, wrong_watch, 3),
+        (Recipe::Lock, ClientBug::NoFencing, 11),
+        (Recipe::Election, blind, 10),
+        (Recipe::Election, wrong_watch, 3),
+        (Recipe::Semaphore, blind, 5),
+        (Recipe::Counter, blind, 2),
+        (Recipe::Queue, blind, 5),
+        (Recipe::Topic, blind, 5),
+        (Recipe::Topic, wrong_watch, 1),
+        (Recipe::Barrier, wrong_watch, 1),
+        (Recipe::Cache, ClientBug::TornRead, 2),
+        (Recipe::Candidate, blind, 5),
     ] {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
         let profile = if mistake == blind { Profile::Elections } else { Profile::Partitions };
         let trial = RecipeTrial { recipe: Some(recipe), profile, mistake: Some(mistake) };
-        let found = first_failure(&trial, 1..=SEEDS_MAX);
+        println!("{trial:?}");
+        let found = find_bug(&trial, known_seed, 1..=SEEDS_MAX);
         assert!(found.is_some(), "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds");
     }
 }
