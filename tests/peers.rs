@@ -5,7 +5,9 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
-use std::fs;
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -112,14 +114,29 @@ pub fn browser(profile: &Path) -> Command {
     command
 }
 
-/// Compiles a Java source file from `clients/`, and returns the directory to prepend to the class path.
-pub fn compile_java(source: &str, into: &Path) -> PathBuf {
-    fs::create_dir_all(into).expect("a test's own directory is writable");
+/// Returns the directory with the classes of a Java source file from `clients/`, to prepend to the class path. Each
+/// version of the file is compiled once, by the first test that needs it.
+pub fn compile_java(source: &str) -> PathBuf {
     let mut command = jdk_tool("javac");
-    command.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-d"]).arg(into);
-    command.arg("-cp").arg(class_path(None)).arg(sources().join(source));
-    command::run(&mut command, Duration::from_secs(300)).expect_success("javac");
-    into.to_owned()
+    let file = sources().join(source);
+    command.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]);
+    command.arg("-cp").arg(class_path(None));
+
+    let mut hasher = DefaultHasher::new();
+    fs::read(&file).expect("the source is in the checkout").hash(&mut hasher);
+    command.get_args().collect::<Vec<_>>().hash(&mut hasher);
+    // `tests/setup` empties `classes` when the JDK or a jar changes.
+    let classes = directory().join("classes").join(format!("{source}-{:x}", hasher.finish()));
+    fs::create_dir_all(&classes).expect("the cache is writable");
+
+    let mut mark = File::options().create(true).append(true).open(classes.join("mark")).expect("the cache is writable");
+    mark.lock().expect("the file system supports locks");
+    if mark.metadata().expect("the file is open").len() == 0 {
+        command.arg("-d").arg(&classes).arg(file);
+        command::run(&mut command, Duration::from_secs(300)).expect_success("javac");
+        mark.write_all(b"compiled\n").expect("the cache is writable");
+    }
+    classes
 }
 
 /// Compiles a C source file from `clients/` against the multi-threaded C client, and returns the program's path.

@@ -32,8 +32,7 @@ const SESSION_MS: i32 = 10_000;
 /// Returns I/O errors and errors from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
-    let build_dir = tempfile::TempDir::with_prefix("ringkeeper-classes-")?;
-    let classes = peers::compile_java("CuratorRecipes.java", build_dir.path());
+    let classes = peers::compile_java("CuratorRecipes.java");
     let mut java = peers::java(256, Some(&classes));
     java.arg("CuratorRecipes");
     let mut python = peers::python();

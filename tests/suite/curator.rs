@@ -10,7 +10,7 @@ use crate::start;
 #[test]
 fn curator_works_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
-    let classes = peers::compile_java("CuratorSuite.java", &server.directory().join("classes"));
+    let classes = peers::compile_java("CuratorSuite.java");
     let mut suite = peers::java(128, Some(&classes));
     suite.arg("CuratorSuite").arg(server.connect_string());
     let finished = command::run(&mut suite, Duration::from_secs(900)).expect_success("Curator");

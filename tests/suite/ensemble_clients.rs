@@ -58,8 +58,7 @@ fn the_c_client_works_through_every_member() {
 
 #[test]
 fn curator_works_through_every_member() {
-    let folder = tempfile::tempdir().expect("a temporary directory can be made");
-    let classes = peers::compile_java("CuratorSuite.java", &folder.path().join("classes"));
+    let classes = peers::compile_java("CuratorSuite.java");
     through_each("Curator", |address| {
         let mut suite = peers::java(128, Some(&classes));
         suite.arg("CuratorSuite").arg(address);

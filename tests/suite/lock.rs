@@ -54,7 +54,7 @@ fn wait_for(log: &Path, line: &str) {
 fn the_lock_excludes_curator_and_kazoo() {
     let server = start(Settings::new());
     let (log, address) = (log(&server), server.connect_string());
-    let classes = peers::compile_java("CuratorTurns.java", &server.directory().join("classes"));
+    let classes = peers::compile_java("CuratorTurns.java");
     let (mut curator, mut kazoo) = (peers::java(64, Some(&classes)), peers::python());
     curator.args(["CuratorTurns", &address]);
     kazoo.arg(peers::sources().join("kazoo_suite.py")).args([&address, "turns"]);

@@ -48,7 +48,7 @@ impl Peer {
     }
 
     fn curator(server: &Server) -> Peer {
-        let classes = peers::compile_java("CuratorRecipes.java", &server.directory().join("classes"));
+        let classes = peers::compile_java("CuratorRecipes.java");
         let mut command = peers::java(64, Some(&classes));
         command.arg("CuratorRecipes").arg(server.connect_string());
         Peer::start(command)

@@ -159,7 +159,7 @@ const PRINCIPALS: [&str; 13] = [
 #[test]
 fn auth_to_local_maps_names_as_zookeeper_does() {
     let dir = TempDir::new().expect("a temporary directory can be made");
-    let classes = peers::compile_java("KerberosNames.java", dir.path());
+    let classes = peers::compile_java("KerberosNames.java");
     let table = dir.path().join("table");
     fs::write(&table, format!("{}\n{}\n", PRINCIPALS.join(" "), RULES.join("\n"))).expect("it is the test's directory");
     let mut java = peers::java(64, Some(&classes));

@@ -46,7 +46,7 @@ pub struct Programs {
 impl Programs {
     pub fn compile() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
-        let classes = peers::compile_java("CuratorKept.java", &directory.path().join("classes"));
+        let classes = peers::compile_java("CuratorKept.java");
         let c_program = peers::compile_c("c_kept.c", directory.path());
         Self { directory, classes, c_program }
     }
