@@ -10,6 +10,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use memchr::memmem;
+
 use super::{Run, StepTimer, conclude, load};
 use crate::ensemble::sync::Sync;
 use crate::ensemble::{Ensemble, Settings};
@@ -100,6 +102,6 @@ fn contains_bytes(folder: &Path, bytes: &[u8]) -> bool {
             return contains_bytes(&path, bytes);
         }
         // A running member may delete the file at any time.
-        fs::read(&path).is_ok_and(|content| content.windows(bytes.len()).any(|window| window == bytes))
+        fs::read(&path).is_ok_and(|content| memmem::find(&content, bytes).is_some())
     })
 }
