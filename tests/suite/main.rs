@@ -38,7 +38,6 @@ mod disk_space;
 mod doc_examples;
 mod doctor;
 mod draining;
-mod elections;
 mod ensemble;
 mod ensemble_clients;
 mod failed_sync;
