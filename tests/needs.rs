@@ -96,7 +96,7 @@ pub(crate) fn success(probe: &mut Command, reason: &str) {
     }
 }
 
-/// Stops the test, and leaves `reason` in the file that `tests/skippable` names.
+/// Stops the test, and leaves `reason` in the file that `tests/run-one` names.
 pub(crate) fn skip(reason: &str) -> ! {
     if let Some(note) = env::var_os("RINGKEEPER_SKIP_NOTE") {
         fs::write(note, reason).expect("tests/run has created the directory");

@@ -108,6 +108,7 @@ mod snapshots;
 mod starts;
 mod status_all;
 mod suggested_commands;
+mod test_scripts;
 mod tidy;
 mod tls;
 mod tls_matrix;
