@@ -20,7 +20,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::Driver;
 pub use directory::{Directory, DirectoryProblem};
 
-/// The minimum locked memory, in bytes, that glommio 0.9 requires to create an executor.
+/// The minimum locked memory, in bytes, that glommio requires to create an executor.
 pub const MEMLOCK_MIN_BYTES: u64 = 512 * 1024;
 /// The oldest kernel on which the server runs, with epoll. It is the minimum of Rust's standard library and of glibc, so
 /// there is nothing to check. The newer calls that the server makes, such as `statx` and `getrandom`, have fallbacks.

@@ -3,7 +3,7 @@
 pub(crate) mod timers;
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use glommio::{CpuSet, GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use rustix::process::{Resource, getrlimit};
@@ -25,7 +25,9 @@ const LOCKED_MEMORY_MIN_BYTES: u64 = 512 << 10;
 /// follows.
 const PREEMPT: Duration = Duration::from_secs(3600);
 const RING_DEPTH: usize = 1024;
-const PULSE: Duration = Duration::from_millis(25);
+
+/// The periods of the pulses. The slow one ends a stall that begins just as the fast one is due.
+const PULSES: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
 
 /// Returns a builder for an executor of the layout plan.
 pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBuilder> {
@@ -66,7 +68,7 @@ pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
 /// Runs a future on an executor. One with few sockets cannot reach the limit on completions, and needs no [`pulse`].
 pub(crate) fn run<T>(executor: &LocalExecutor, has_many_sockets: bool, future: impl Future<Output = T>) -> T {
     executor.run(async {
-        let _pulse = has_many_sockets.then(|| glommio::spawn_local(pulse()));
+        let _pulses = has_many_sockets.then(|| PULSES.map(|period| glommio::spawn_local(pulse(period))));
         future.await
     })
 }
@@ -80,8 +82,8 @@ pub(crate) fn into_io_error<T>(error: GlommioError<T>) -> io::Error {
 }
 
 /// Wakes the executor periodically, which bounds the stall described at [`PREEMPT`].
-async fn pulse() {
+async fn pulse(period: Duration) {
     loop {
-        crate::sleep(PULSE).await;
+        timers::suspend_until(Instant::now() + period).await;
     }
 }

@@ -9,7 +9,6 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::mem;
 use std::rc::{Rc, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -19,19 +18,38 @@ use glommio::timer::Timer;
 
 use crate::event_loop::timers::Timers;
 
-/// The longest alarm. It ends long before glommio can give its 32-bit id to another timer.
+/// The longest alarm. glommio truncates ids to 32 bits, so dropping a timer would cancel one that is 2³² timers older.
 const ALARM_MAX: Duration = Duration::from_secs(3600);
+
+/// Beyond this many alarms, a new one is at most half as far away as the earliest. [`ALARM_MAX`] is below 2⁴² ns, so
+/// 43 more can follow. With more than 256 timers, glommio switches to a wheel that first steps through its whole uptime.
+const EXACT_ALARMS_MAX: usize = 64;
 
 thread_local! {
     /// The timers that this thread used last. The waiting tasks and the alarms own them.
     static CURRENT: RefCell<Weak<GlommioTimers>> = const { RefCell::new(Weak::new()) };
 }
 
-/// Completes after `deadline`. Even if the deadline has passed, the executor first polls for events.
+/// Completes after `deadline`. It yields even if the deadline has passed.
 pub(crate) async fn wait_until(deadline: Instant) {
     let current = GlommioTimers::current();
     current.set_alarm(deadline);
     current.timers.wait_until(deadline).await;
+}
+
+/// Suspends the task until a glommio timer of its own wakes it at `time`. Nothing else may wake the task.
+pub(super) async fn suspend_until(time: Instant) {
+    // A timer that expires before its first poll is not registered. Doubling soon exceeds any such delay.
+    let mut duration_min = Duration::from_micros(1);
+    let _registered = loop {
+        let left = time.saturating_duration_since(Instant::now());
+        let mut timer = Timer::new(left.max(duration_min));
+        if poll_once(&mut timer).await.is_none() {
+            break timer;
+        }
+        duration_min *= 2;
+    };
+    suspend_once().await;
 }
 
 #[cfg(test)]
@@ -68,9 +86,15 @@ impl GlommioTimers {
 
     /// Makes sure that an alarm goes off no later than `deadline`.
     fn set_alarm(self: &Rc<Self>, deadline: Instant) {
-        let time = deadline.min(Instant::now() + ALARM_MAX);
-        if self.alarms.borrow().last().is_some_and(|&earliest| earliest <= time) {
-            return;
+        let now = Instant::now();
+        let mut time = deadline.clamp(now, now + ALARM_MAX);
+        if let Some(&earliest) = self.alarms.borrow().last() {
+            if earliest <= time {
+                return;
+            }
+            if self.alarms.borrow().len() >= EXACT_ALARMS_MAX {
+                time = time.min(now + (earliest - now) / 2);
+            }
         }
         self.alarms.borrow_mut().push(time);
         glommio::spawn_local(Rc::clone(self).alarm(time)).detach();
@@ -86,18 +110,15 @@ impl GlommioTimers {
     }
 }
 
-/// Suspends the task until a glommio timer for `time` wakes it. Nothing else may wake the task.
-async fn suspend_until(time: Instant) {
-    // A timer that expires before its first poll is not registered, so try again with a longer one.
-    let mut duration_min = Duration::from_micros(1);
-    let _registered = loop {
-        let left = time.saturating_duration_since(Instant::now());
-        let mut timer = Timer::new(left.max(duration_min));
-        if poll_once(&mut timer).await.is_none() {
-            break timer;
-        }
-        duration_min *= 2;
-    };
+/// Completes on the second poll, and does not wake the task.
+async fn suspend_once() {
     let mut was_suspended = false;
-    poll_fn(|_| if mem::replace(&mut was_suspended, true) { Poll::Ready(()) } else { Poll::Pending }).await;
+    poll_fn(|_| {
+        if was_suspended {
+            return Poll::Ready(());
+        }
+        was_suspended = true;
+        Poll::Pending
+    })
+    .await;
 }

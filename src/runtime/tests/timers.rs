@@ -131,6 +131,21 @@ fn timers_of_the_same_duration_share_one_of_glommios() {
 }
 
 #[test]
+fn descending_deadlines_need_few_of_glommios_timers_and_all_fire() {
+    run_on(Driver::Glommio, async || {
+        let first = Instant::now() + Duration::from_millis(500);
+        let mut sleepers = Vec::new();
+        for index in (0..1_000).rev() {
+            sleepers.push(spawn(sleep_until(first + Duration::from_micros(index))));
+        }
+        assert!(glommio_driver::timers::alarm_count() <= 64 + 43);
+        for sleeper in sleepers {
+            sleeper.await;
+        }
+    });
+}
+
+#[test]
 fn a_timer_that_an_earlier_executor_left_does_not_stop_the_next_ones() {
     watched(|| {
         for driver in Driver::ALL {
