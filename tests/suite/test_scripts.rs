@@ -73,6 +73,7 @@ fn only_a_test_that_ran_is_recorded_as_passed() {
         (skip("root is required"), "", "skipped", 0),
         (skip("root is required"), "1", "failed", 101),
         (skip("the tier host is not selected"), "1", "unselected", 0),
+        (skip("root is required").replace("exit 101", "exit 0"), "1", "failed", 101),
     ] {
         let results = TempDir::new().expect("a temporary directory can be made");
         let mut command = Command::new(script("run-one"));

@@ -174,6 +174,9 @@ fn no_work_is_marked_as_unfinished() {
         ".css",
         ".html",
         "tests/run",
+        "tests/run-one",
+        "tests/rustc",
+        "tests/apt-get",
         "tests/setup",
         ".ci/run",
     ]) {
@@ -203,6 +206,9 @@ fn text_has_no_tabs_no_trailing_blanks_and_no_machine_paths() {
         ".css",
         ".html",
         "tests/run",
+        "tests/run-one",
+        "tests/rustc",
+        "tests/apt-get",
         "tests/setup",
         ".ci/run",
     ]) {
