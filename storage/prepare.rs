@@ -21,6 +21,8 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use probe::Probe;
+
 use crate::disk::{
     BLOCK, Disk, DiskFile, OpenMode, Strategy, ignore_not_found, join, write_padded, write_zeros, write_zeros_while,
 };
@@ -222,6 +224,7 @@ impl<D: Disk> Log<D> {
 
     fn prepare_error(&self, index: u64, wanted: u64, (doing, source): FailedStep) -> PrepareError {
         if is_no_space(&source) {
+            Probe::NoSpaceForSegment.reach();
             return PrepareError::NoSpace { dir: self.dir().to_owned(), wanted, source };
         }
         PrepareError::Io { doing, path: self.segment_path(index), source }
@@ -289,6 +292,7 @@ async fn fill<F: DiskFile>(
 
 /// Turns a spare into segment `index`. Once its header is wiped, nothing in it can be mistaken for log data.
 async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
+    Probe::SpareSegmentReused.reach();
     let path = join(&options.dir, &segment::spare_name(number));
     // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a
     // file that is in use.

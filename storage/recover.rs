@@ -60,6 +60,7 @@ use crate::record::{self, FLAG_CLOSES, Position, SegmentId};
 use crate::segment::{self, BATCHES_AT, Cursor, Header, HeaderStatus, Next};
 use finish::make_writable;
 pub(crate) use finish::{create, wipe};
+use probe::Probe;
 
 /// Bytes read between two calls of the progress callback.
 const PROGRESS_STEP: u64 = 1 << 20;
@@ -372,6 +373,7 @@ fn group_segments<D: Disk>(
                 break;
             }
             if candidate.index > newer.prev_index() {
+                Probe::TruncatedSegmentSkipped.reach();
                 continue;
             }
             missing_between(&candidate, newer)?;
@@ -501,6 +503,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         // Check after all reads above, because a lost page looks like the end of the log.
         check_readable(file, bytes, cursor.offset)?;
         if is_loss {
+            Probe::DamageInOlderSegment.reach_if(newer.is_some());
+            Probe::DamageProvenInLastSegment.reach_if(newer.is_none());
             return Err(corrupt(file, bad_offset, cursor.offset, "corrupt batch"));
         }
         Ok(End { header: *header, cursor, last_write, closed, unproven: last.0 > 0, torn_end })

@@ -21,6 +21,8 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use probe::Probe;
+
 use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, OpenMode, Strategy, Wait, rewrite, write_padded};
 use crate::error::RegisterError;
 use crate::record::{u32_at, u64_at};
@@ -141,7 +143,10 @@ impl<D: Disk> Register<D> {
             self.closed.set(false);
         }
         match self.value().filter(|_| !self.is_redundant.get()) {
-            Some(value) => self.save(&value).await,
+            Some(value) => {
+                Probe::RegisterSlotRepaired.reach();
+                self.save(&value).await
+            }
             None => Ok(()),
         }
     }

@@ -51,6 +51,7 @@ use config::Config;
 use ids::SessionId;
 use metrics::{Counter, Metrics};
 use net::buffer::ReceiveBuffer;
+use probe::Probe;
 use process::shared::ConnectionLimits;
 use runtime::clock::Now;
 use runtime::notify::Notify;
@@ -168,6 +169,7 @@ impl Frontend {
         let (address, local) = (link.peer_addr().ip(), &self.context.settings.config.local);
         let limits = ConnectionLimits { per_address: local.max_client_cnxns, total: local.max_cnxns as usize };
         if let Err(reached) = self.context.shared.enter(address, limits) {
+            Probe::ConnectionLimitRejectsClient.reach();
             self.metrics.count(Counter::ConnectionRejected, 1);
             self.intake.refusals.on_connection_limit(address, reached);
             return None;

@@ -22,6 +22,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
+use probe::Probe;
 
 use crate::acl::Identity;
 use crate::code::Code;
@@ -218,6 +219,7 @@ impl Prep {
                 let code = if is_too_long(tree, cx, length::of_record(&op)) {
                     Code::BadArguments
                 } else if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
+                    Probe::DataLimitRejectsWrite.reach();
                     Code::SystemError
                 } else {
                     return Ok(op);

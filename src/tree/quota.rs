@@ -18,6 +18,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write;
 
+use probe::Probe;
+
 use crate::code::Code;
 use crate::tree::Tree;
 use crate::znode::NONE;
@@ -246,6 +248,7 @@ impl Tree {
         if exceeds(usage.count(), count, limits.count_hard_limit())
             || exceeds(usage.bytes(), bytes, limits.byte_hard_limit())
         {
+            Probe::QuotaRejectsWrite.reach();
             return Err(Code::QuotaExceeded);
         }
         Ok(())

@@ -19,6 +19,7 @@ mod reconfig;
 mod stage;
 
 use ids::{Epoch, Millis, Sid, Zxid};
+use probe::Probe;
 
 pub use reconfig::is_observer;
 
@@ -415,6 +416,7 @@ impl Learner {
             // (ZOOKEEPER-3701).
             kept => {
                 history.truncate(kept.unwrap_or(history.last()));
+                Probe::TruncationFails.reach();
                 self.abort(CloseReason::SyncFailed, "the log could not be truncated to match the leader's", out);
                 self.failure.as_mut().expect("just set").wants_all = true;
             }

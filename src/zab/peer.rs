@@ -29,6 +29,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use ids::{Epoch, Millis, Sid, Zxid};
+use probe::Probe;
 
 use crate::config::EnsembleConfig;
 use crate::election::{Candidacy, Election, ElectionSettings};
@@ -308,6 +309,7 @@ impl Peer {
         let before = self.epochs;
         self.epochs = self.saving.take().expect("an epoch save was requested");
         if self.is_adopting && core::mem::take(&mut self.is_damaged) {
+            Probe::MemberHealed.reach();
             out.push(Action::Tell(ZabEvent::Healed));
         }
         match &mut self.mode {
@@ -522,6 +524,7 @@ impl Peer {
                 leader.close_learners(successor, out);
             }
             PeerMode::Learning(learner) => {
+                Probe::SnapshotNotAdopted.reach_if(learner.is_adopting());
                 self.must_reload |= learner.is_adopting();
                 keeps_clients &= learner.is_paused();
                 out.push(Action::Close { link: learner.link(), reason: CloseReason::TermEnded });
@@ -547,6 +550,7 @@ impl Peer {
             return;
         }
         if core::mem::take(&mut self.must_reload) {
+            Probe::MemberReloadsState.reach();
             self.is_reloading = true;
             return out.push(Action::Reload);
         }

@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::rc::Rc;
 
+use probe::Probe;
+
 use super::End;
 use crate::disk::{
     BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, join, rewrite, write_padded, write_zeros,
@@ -58,6 +60,7 @@ pub(super) async fn make_writable<D: Disk>(
     let tail = end.last_write[(block_down(end.cursor.offset) - written_from) as usize..].to_vec();
     rewrite(&file, &end.last_write, written_from).await.map_err(OpenError::io("rewrite the last batch of", &path))?;
     if let Some(torn_end) = end.torn_end {
+        Probe::TornTailWiped.reach();
         wipe(&file, &tail, end.cursor.offset, torn_end).await.map_err(OpenError::io("wipe the torn tail of", &path))?;
     }
     // This also covers a wipe that the previous process did not live to sync.

@@ -4,6 +4,7 @@
 //! therefore finds the damage again, and `repair` can still use the files if no other member has the data.
 
 use output::cause::with_cause;
+use probe::Probe;
 use process::error::RunError;
 use storage::{Disk, GenerationError, move_generation, prepare_generation};
 use tree::tree::Tree;
@@ -26,6 +27,7 @@ where
         options: StoreOptions,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
         let opened = MemberStore::open_generation(disk, paths, options, Some(EMPTY_GENERATION)).await?;
+        Probe::MemberStartsDamaged.reach();
         opened.0.mark_damaged();
         Ok(opened)
     }

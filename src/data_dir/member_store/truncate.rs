@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use ids::Zxid;
 use output::cause::with_cause;
+use probe::Probe;
 use process::error::RunError;
 use storage::{Disk, DiskMap, LoadError, Log, ReadError, SnapshotError, SnapshotReader, TruncateError};
 use tree::tree::Tree;
@@ -127,6 +128,7 @@ where
         let mut base = (kept.clone().next().is_none() && log.oldest() == 0)
             .then(|| reload.then(|| Tree::new(self.options.seed, self.options.tree)));
         for seq in kept.take_while(|seq| *seq >= log.oldest()) {
+            Probe::TruncationRebuildsTree.reach_if(reload);
             match self.check_snapshot(seq, reload).await {
                 Ok(tree) => {
                     base = Some(tree);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use config::{Config, EnsembleSettings};
 use output::cause::with_cause;
+use probe::Probe;
 use process::error::RunError;
 use storage::{Disk, Log, LogOptions, Snapshots, Strategy};
 use tree::owner::OwnerRules;
@@ -90,6 +91,7 @@ where
     let mut tree = match loaded {
         Some(loaded) => {
             for error in &loaded.unreadable {
+                Probe::RecoveryUsesOlderSnapshot.reach();
                 tracing::error!(
                     "{}; falling back to the previous snapshot and replaying the log from there",
                     with_cause(error)

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use ids::Millis;
+use probe::Probe;
 use proto::jute::{decode, encode};
 use proto::keeper::Extensions;
 use proto::opcode::OpCode;
@@ -332,6 +333,11 @@ impl Session {
     }
 
     fn close(&mut self, reason: CloseReason, cx: &mut Context<'_>) {
+        Probe::ProxyClosesWithoutHistory.reach_if(reason == CloseReason::NoHistory);
+        Probe::ProxyClosesUnmovableSession.reach_if(reason == CloseReason::NotMovable);
+        Probe::ProxyClosesOutOfOrder.reach_if(reason == CloseReason::OutOfOrder);
+        Probe::ProxyClosesRejectedSession.reach_if(reason == CloseReason::Rejected);
+        Probe::ProxyClosesAfterTimeout.reach_if(reason == CloseReason::TimedOut);
         tracing::debug!(client = %self.client, reason = reason.name(), "closing a client's connection");
         *cx.pool.stats.closes.entry(reason).or_default() += 1;
         (self.phase, self.deadline) = (Phase::Closed(reason), None);
@@ -339,6 +345,9 @@ impl Session {
     }
 
     fn count_move(&self, cause: MoveCause, cx: &mut Context<'_>) {
+        Probe::ProxyMovesAfterClose.reach_if(cause == MoveCause::MemberClosed);
+        Probe::ProxyMovesAfterSilence.reach_if(cause == MoveCause::MemberSilent);
+        Probe::ProxyMovesToRebalance.reach_if(cause == MoveCause::Rebalance);
         tracing::debug!(client = %self.client, to = self.member.as_deref(), cause = cause.name(), "moved a session");
         *cx.pool.stats.moves.entry(cause).or_default() += 1;
     }

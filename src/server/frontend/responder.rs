@@ -14,6 +14,7 @@ use bytes::Bytes;
 use ids::Xid;
 use metrics::{Counter, Metrics};
 use net::buffer::ReplyFrame;
+use probe::Probe;
 use proto::jute::Record as _;
 use proto::opcode::OpCode;
 use proto::record::{ReplyHeader, SaslResponse};
@@ -204,6 +205,7 @@ impl Responder<'_> {
             if let Some(id) = self.conn.pipeline.first_sync() {
                 self.on_synced(id);
             } else if self.conn.pipeline.long_reply().is_some() && !self.conn.link.is_closed() {
+                Probe::LongReplyCompletedBeforeWrite.reach();
                 self.complete_long_reply();
             } else if self.conn.pipeline.has_read_next() && !self.conn.link.is_closed() {
                 self.answer_overdue_read();

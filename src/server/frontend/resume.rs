@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 
 use ids::Zxid;
 use metrics::Counter;
+use probe::Probe;
 use proto::jute::{Record as _, encode};
 use proto::record::{ConnectResponse, ProxyEnsemble, ProxyLimit, ProxyWelcome};
 use runtime::work::{self, Slice};
@@ -101,6 +102,7 @@ fn replay_slice(
     let applied = context.tree.borrow().last_zxid();
     let Some(after) = replay.position().filter(|after| *after < applied) else { return Ok(true) };
     let Some(outcomes) = results.after(after) else {
+        Probe::ReplayLacksHistory.reach();
         tracing::info!(session = %conn.session, %after, "cannot resume a proxy's session: ringkeeper.resultBufferMb does not reach back far enough");
         metrics.count(Counter::ResumeGaps, 1);
         return Err(Code::RuntimeInconsistency);

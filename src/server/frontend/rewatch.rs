@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 
 use codec::request::decoded;
 use metrics::Counter;
+use probe::Probe;
 use proto::opcode::OpCode;
 use proto::record::{ResumeRequest, SetWatches, SetWatches2, WatchList};
 use runtime::work::{self, Slice};
@@ -124,6 +125,7 @@ fn restore(client: &mut Responder<'_>, pending: &mut PendingRewatch, slice: Slic
     {
         work::charge(work::units_of_item(path.len()));
         if let Some(event) = client.watches.rewatch(tree, watcher(client.conn.id), relative_zxid, list, path) {
+            Probe::SetWatchesFindsMissedEvent.reach();
             send_or_withhold(client, tree, event, path);
         }
     }
@@ -137,6 +139,7 @@ fn release_withheld(client: &mut Responder<'_>, slice: Slice) -> Option<ReaderAc
         && let Some((event, path)) = client.conn.notifications.withheld.pop_due()
     {
         work::charge(work::units_of_item(path.len()));
+        Probe::WithheldEventRechecked.reach();
         send_or_withhold(client, tree, event, &path);
     }
     count_withheld(client);
@@ -156,6 +159,7 @@ fn send_or_withhold(client: &mut Responder<'_>, tree: &Tree, event: EventKind, p
         Ok(_) => event,
         Err(Code::NoNode) => EventKind::Deleted,
         Err(_) => {
+            Probe::MissedEventWithheld.reach();
             client.conn.notifications.withheld.insert(event, path);
             return count_withheld(client);
         }

@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 use futures_lite::future;
 use net::conn::Connection;
 use net::listener::{ListenAddress, ListenOptions, Listener};
+use probe::Probe;
 use process::port;
 use process::signals::StopReason;
 use runtime::sleep;
@@ -117,6 +118,7 @@ impl Links {
             };
             let previous = std::mem::replace(&mut port.at, Endpoint { host, port: number });
             if previous != port.at && port.shut.is_some() {
+                Probe::MemberPortMoves.reach();
                 port.close();
                 port.open(self, None);
             }

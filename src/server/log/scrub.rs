@@ -24,6 +24,7 @@ use std::time::Duration;
 use config::Scrub;
 use data_dir::member_store::MemberStore;
 use ids::Zxid;
+use probe::Probe;
 use process::shared::Shared;
 use process::shared::scrubbing::SnapshotFile;
 use runtime::blocking::{self, ThreadPool};
@@ -120,6 +121,7 @@ impl<D: Disk> Scrubber<D> {
         if let Err(error) = self.run_paced(move |on_read| verify_snapshot(&target, seq, on_read)).await?
             && file.is_in_place(&self.disk).await
         {
+            Probe::ScrubberFindsDamagedSnapshot.reach();
             self.report(error)?;
             self.shared.scrubbing.damaged_snapshots().push(file);
         }
@@ -185,6 +187,7 @@ impl<D: Disk> Scrubber<D> {
             while !self.try_heal().await || self.healing_wanted.take() {
                 sleep(HEAL_RETRY).await;
             }
+            Probe::ScrubberHealsDamage.reach();
             self.is_healing.set(false);
             tracing::info!("the damage is healed: a restart does not need the damaged files");
         }
@@ -193,6 +196,7 @@ impl<D: Disk> Scrubber<D> {
     /// Returns whether a restart is independent of the damaged files afterwards.
     async fn try_heal(&self) -> bool {
         if let Some(open) = self.last_damaged_segment().filter(DurableSegment::is_open) {
+            Probe::ScrubberClosesDamagedSegment.reach();
             // If the sync fails, the log's own tasks get the same error and stop the server.
             let _ = self.store.log().close_segment(open.id).await;
         }

@@ -25,6 +25,7 @@ use codec::members::read_config;
 use data_dir::snapshot::config_in_tree;
 use ids::{Millis, Zxid};
 use metrics::Metrics;
+use probe::Probe;
 use process::shared::Shared;
 use process::signals::{Stop, StopReason};
 use runtime::clock::Now;
@@ -294,6 +295,7 @@ impl Driver<'_> {
             }
             Action::ReceiveSnapshot { link, last } => {
                 self.while_looking(|it| {
+                    Probe::SuspensionEndsForSnapshot.reach_if(it.looking.suspension().is_some());
                     it.abandon("this member needs the leader's snapshot, so they would miss events")
                 });
                 self.state.receiving = Some(IncomingSnapshot::begin(link, last, self.member, self.db));

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use codec::quorum::ForwardedRequest;
 use ids::{Millis, SessionId, Xid, Zxid};
 use metrics::{Counter, Latency, Metrics};
+use probe::Probe;
 use proto::error::DecodeError;
 use proto::keeper::KeeperOp;
 use proto::opcode::OpCode;
@@ -234,6 +235,7 @@ impl Leading<'_> {
     pub fn reject_if_unavailable(&self, reply_to: ReplyTo) -> bool {
         let is_rejected = self.db.refuses_writes();
         if is_rejected && self.db.is_accepting() {
+            Probe::FullDiskRejectsWrite.reach();
             self.frontends.refuse(reply_to, Code::SystemError);
         }
         is_rejected
@@ -292,6 +294,7 @@ impl Leading<'_> {
         let slice = Slice::begin();
         while self.sequencer.has_expired() && self.may_order() && !slice.is_used_up() {
             let session = self.sequencer.expired.pop_front().expect("there is one");
+            Probe::SessionExpires.reach();
             tracing::info!(%session, "session expired; closing it");
             work::charge(CLOSE_UNITS);
             self.order(&Request::CloseSession, &RequestSource::by_server(session));

@@ -20,6 +20,7 @@
 use std::cmp::Reverse;
 
 use ids::{Epoch, Millis, SessionId, Xid, Zxid};
+use probe::Probe;
 use tree::txn::Txn;
 
 use super::clients::Clients;
@@ -147,6 +148,7 @@ impl Waiting<'_> {
         if deadlines.is_empty() {
             return self.drop_clients();
         }
+        Probe::ClientsSuspended.reach();
         tracing::info!(sessions = deadlines.len(), "keeping the clients connected until there is a new leader");
         let (committed, logged_bytes, requests) = (self.db.committed(), self.db.logged_bytes(), Vec::new());
         let mut suspension = Suspension { committed, withheld: committed, logged_bytes, deadlines, requests };
@@ -192,6 +194,7 @@ impl Waiting<'_> {
 
     /// Called when the joined leader starts a handover.
     pub fn pause(&mut self) {
+        Probe::SuspensionEndsForHandover.reach_if(self.looking.suspension.is_some());
         self.abandon("the new leader is already handing over");
         self.looking.is_paused = true;
         self.looking.joined.iter_mut().for_each(|(_, is_paused)| *is_paused = true);
@@ -201,6 +204,7 @@ impl Waiting<'_> {
     pub fn expire(&mut self, now: Millis) {
         let Some(suspension) = &mut self.looking.suspension else { return };
         while let Some((_, session)) = suspension.deadlines.pop_if(|(deadline, _)| *deadline <= now) {
+            Probe::SuspendedClientTimesOut.reach();
             self.clients.sessions.evict(session);
         }
         if self.clients.sessions.len() == 0 {
@@ -209,6 +213,7 @@ impl Waiting<'_> {
     }
 
     pub fn start_read_only(&mut self) {
+        Probe::ReadOnlyModeStarts.reach();
         self.abandon("read-only mode is starting");
         self.looking.is_read_only = true;
         tracing::warn!("no leader found; serving the last known state to read-only clients");
@@ -243,9 +248,15 @@ impl Waiting<'_> {
     /// Ends the suspension unless the new leader directly follows the one under which the clients were served.
     fn check_epoch(&mut self) {
         match self.accepted.to_u32().checked_sub(self.looking.served_epoch.to_u32()) {
-            Some(0) => self.abandon("the leader is unchanged, and may still execute their unanswered requests"),
+            Some(0) => {
+                Probe::SuspensionEndsUnderSameLeader.reach_if(self.looking.suspension.is_some());
+                self.abandon("the leader is unchanged, and may still execute their unanswered requests")
+            }
             Some(1) => {}
-            _ => self.abandon("there may have been another leader in between"),
+            _ => {
+                Probe::SuspensionEndsAfterSkippedEpoch.reach_if(self.looking.suspension.is_some());
+                self.abandon("there may have been another leader in between")
+            }
         }
     }
 }

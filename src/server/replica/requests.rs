@@ -6,6 +6,7 @@ mod resume;
 
 use ids::{Epoch, SessionId, Zxid};
 use metrics::Metrics;
+use probe::Probe;
 use proto::opcode::OpCode;
 use runtime::clock::Now;
 use runtime::work::{self, Slice};
@@ -99,6 +100,7 @@ impl Requests<'_> {
 
     /// Orders or forwards the transaction that creates a session. Without a handshake to answer, the session was local.
     pub fn create_session(&mut self, session: SessionId, timeout_ms: i32, reply_to: Option<ReplyTo>) {
+        Probe::LocalSessionUpgraded.reach_if(reply_to.is_none());
         if let Some(mut leading) = self.leading() {
             leading.create_session(timeout_ms, &RequestSource { reply_to, ..RequestSource::by_server(session) });
         } else if let Some(mut learning) = self.learning() {
@@ -217,6 +219,7 @@ impl Requests<'_> {
         let epoch_start = if is_applied { Zxid::new(self.epoch(), 0) } else { Zxid::ZERO };
         let is_ahead = seen.to_wire() > self.db.announced().max(epoch_start).to_wire();
         if is_ahead {
+            Probe::ClientAheadOfServer.reach();
             self.clients.frontends.post(origin.frontend, ToFrontend::Ahead(origin.conn, seen));
         }
         is_ahead
@@ -259,6 +262,7 @@ impl Requests<'_> {
         match self.clients.forwarded.take_match(session, txn.cxid) {
             // The refusal may be for a late write of the client's previous connection, which had the same cxid.
             Match::Oldest(request) if is_refused_as_moved(&txn.op) => {
+                Probe::ForwardedWriteRejectedAsMoved.reach();
                 self.clients.abandon(session);
                 request.into_iter().for_each(|request| self.clients.frontends.reject_former_owner(request));
             }

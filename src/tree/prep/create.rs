@@ -9,6 +9,8 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use core::fmt::Write;
 
+use probe::Probe;
+
 use crate::acl::{AclList, perms};
 use crate::code::Code;
 use crate::digest;
@@ -85,6 +87,7 @@ impl Prep {
         }
         let weight = || tree.weighted_ephemerals_of(cx.session) + crate::tree::ephemeral_weight(&final_path);
         if mode.ephemeral && weight() > cx.settings.ephemerals_max {
+            Probe::EphemeralLimitRejectsCreate.reach();
             return Err(Code::QuotaExceeded);
         }
         let data_len = create.data.map_or(0, <[u8]>::len);

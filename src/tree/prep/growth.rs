@@ -6,6 +6,7 @@
 use alloc::collections::VecDeque;
 
 use ids::Zxid;
+use probe::Probe;
 
 use crate::acl::AclList;
 use crate::owner::Owner;
@@ -55,6 +56,9 @@ impl Growth {
         self.expire(tree.last_zxid());
         let reserve_bytes = if self.ordinary_bytes > 0 { 0 } else { limit_bytes / RESERVE_DIVISOR };
         let after_bytes = tree.memory_bytes().saturating_add_signed(self.pending_bytes + self.request_bytes);
+        if after_bytes > limit_bytes {
+            Probe::DataLimitReserveUsed.reach_if(after_bytes - limit_bytes <= reserve_bytes);
+        }
         after_bytes <= limit_bytes + reserve_bytes
     }
 

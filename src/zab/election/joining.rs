@@ -7,6 +7,7 @@
 //! same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
 
 use ids::{Sid, Zxid};
+use probe::Probe;
 
 use super::Election;
 use crate::origin::HeldData;
@@ -30,6 +31,7 @@ impl Election {
         let theirs = CountedVote::new(notification, notification.version);
         let follows = |sid: Sid| running.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
         let has_quorum = self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
+        Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && finds_no_other && has_quorum);
         may_follow && (is_new_successor(vote) || finds_no_other) && has_quorum
     }
 

@@ -12,6 +12,7 @@
 use alloc::collections::VecDeque;
 
 use ids::{Epoch, Millis, Sid, Zxid};
+use probe::Probe;
 
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
@@ -289,6 +290,7 @@ impl LearnerHandler {
     }
 
     fn read_from_disk(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
+        Probe::LeaderSendsLogFromDisk.reach();
         let upto = self.sync_bound(base.min(history.durable()));
         assert!(upto > self.sent, "evicted entries are committed and on disk");
         self.reading_upto = Some(upto);

@@ -17,6 +17,7 @@ use alloc::collections::BTreeSet;
 use core::cmp::Reverse;
 
 use ids::{Millis, Sid, Zxid};
+use probe::Probe;
 
 use super::{Leader, LearnerHandler};
 use crate::history::History;
@@ -111,6 +112,7 @@ impl Leader {
         let awaits_preferred = self.is_best_behind(self.named.or(preferred));
         if self.committed < history.last() || !(is_quiet && !awaits_preferred || is_late) {
             if is_late {
+                Probe::HandoverTimesOut.reach();
                 self.resigned = Some("the leadership handover timed out");
             }
             return None;
@@ -118,6 +120,7 @@ impl Leader {
         self.flush(history, out);
         let successor = self.choose_successor(leaves, preferred);
         if successor.is_none() {
+            Probe::HandoverFindsNoSuccessor.reach();
             self.resigned = Some("too few Ringkeeper members are in sync for a handover");
         }
         successor

@@ -27,6 +27,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use ids::{Epoch, Millis, Sid, Zxid};
+use probe::Probe;
 
 pub use handler::{HandlerStage, LearnerHandler};
 pub use handover::RequestFlow;
@@ -277,6 +278,7 @@ impl Leader {
         }
         if is_voter && hello.accepted_epoch > self.epoch {
             // This voter can never follow our epoch: it promised a later one to a leader that failed.
+            Probe::VoterPromisedLaterEpoch.reach();
             self.resigned = Some("a voter has promised a later epoch");
             self.later = self.later.max(hello.accepted_epoch);
         }
@@ -363,6 +365,7 @@ impl Leader {
 
     fn start_sync(&mut self, history: &mut History, link: LinkId, plan: SyncPlan, out: &mut Outbox) {
         if let Some(reason) = self.check_sync_limit(link, plan) {
+            Probe::SyncLimitRejectsObserver.reach();
             return self.close(link, reason, out);
         }
         let base = self.base(history);
@@ -370,16 +373,19 @@ impl Leader {
         handler.sync_kind = plan.kind();
         let by = match plan {
             SyncPlan::Diff { after } => {
+                Probe::LeaderSendsDiff.reach_if(after < base);
                 handler.stream_from(after);
                 out.push(Action::Send { link, packet: Packet::Diff { last: base } });
                 "DIFF"
             }
             SyncPlan::Trunc { last } => {
+                Probe::LeaderTruncatesLearner.reach();
                 handler.stream_from(last);
                 out.push(Action::Send { link, packet: Packet::Trunc { last } });
                 "TRUNC"
             }
             SyncPlan::Snap => {
+                Probe::LeaderSendsSnapshot.reach();
                 handler.stage = HandlerStage::Snapshot;
                 out.push(Action::SendSnapshot { link });
                 "SNAP"

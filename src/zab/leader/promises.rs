@@ -10,6 +10,7 @@
 use alloc::vec::Vec;
 
 use ids::Millis;
+use probe::Probe;
 
 use super::{HandlerStage, Leader, Phase};
 use crate::history::History;
@@ -34,8 +35,10 @@ impl Leader {
             let is_voter = !handler.is_observer && self.electorate.is_voter(handler.sid);
             if (current, handler.last) > self.start {
                 if !is_voter || self.electorate.committed().verifier().is_voter(handler.sid) {
+                    Probe::LearnerAheadOfLeader.reach();
                     return self.close(link, CloseReason::Ahead, out);
                 }
+                Probe::JoinerAheadOfLeader.reach();
                 self.joiners_ahead.insert(handler.sid);
             }
             if is_voter {

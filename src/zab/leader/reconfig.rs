@@ -13,6 +13,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use ids::{Millis, Sid, Zxid};
+use probe::Probe;
 
 use super::{HandlerStage, Leader, LearnerHandler};
 use crate::config::EnsembleConfig;
@@ -67,6 +68,7 @@ impl Leader {
                 self.advance(history, Zxid::from_u64(at.to_u64() - 1), out);
             }
             if !is_held {
+                Probe::ReconfigWaitsForNewQuorum.reach();
                 return;
             }
             self.activate_change(history, at, now, out);
@@ -87,6 +89,7 @@ impl Leader {
             }
         }
         for link in missed {
+            Probe::LearnerMissesReconfig.reach();
             self.close(link, CloseReason::MissedChange, out);
         }
         self.electorate.activate(at);
@@ -96,6 +99,7 @@ impl Leader {
         // From now on, answers from a quorum of the new members are enough.
         self.confirm_answered(out);
         if designated != self.me {
+            Probe::ReconfigReplacesLeader.reach();
             self.named = Some(designated);
             self.hand_over(true, now, out);
         }

@@ -4,6 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::{HandlerStage, Leader, LearnerHandler, Phase};
 use crate::history::History;
@@ -173,6 +174,7 @@ impl Leader {
     fn check_lost_followers(&mut self, now: Millis) {
         let is_lost = |handler: &LearnerHandler| handler.lost_at(&self.limits).is_some_and(|at| now >= at);
         if self.handlers.values().any(is_lost) && !self.has_quorum(|handler| !is_lost(handler)) {
+            Probe::LeaderLosesHeartbeatQuorum.reach();
             self.resigned = Some("too few followers answer heartbeats for a quorum");
         }
     }
@@ -217,6 +219,7 @@ impl Leader {
 
     fn check_disk(&mut self, history: &History, now: Millis) {
         if history.durable() < history.last() && since(self.disk_progress_at, now) > self.limits.sync_ms {
+            Probe::LeaderDiskStalls.reach();
             self.resigned = Some("the local disk did not sync within syncLimit");
         }
     }

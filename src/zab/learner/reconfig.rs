@@ -6,6 +6,7 @@
 use alloc::sync::Arc;
 
 use ids::{Sid, Zxid};
+use probe::Probe;
 
 use super::Learner;
 use crate::config::EnsembleConfig;
@@ -36,6 +37,7 @@ impl Learner {
             self.fail("the new configuration has a different leader");
             self.failure.as_mut().expect("just set").successor = Some(designated);
         } else if is_observer(&self.electorate, self.me) != self.is_observer {
+            Probe::ReconfigChangesLearnerRole.reach();
             self.fail("the new configuration changes this member's role");
         }
     }

@@ -11,6 +11,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::support::CONNECT_TIMEOUT_FACTOR;
 use super::{Peer, PeerMode};
@@ -57,6 +58,7 @@ impl Peer {
         if let PeerMode::Learning(learner) = &self.mode
             && self.first_contact.deadline.is_some_and(|deadline| now >= deadline)
         {
+            Probe::LearnerLeavesUnreachedLeader.reach();
             let leader = learner.leader();
             self.first_contact.on_expired(leader);
             self.election.on_suspect(leader, now, &mut Vec::new());

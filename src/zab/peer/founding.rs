@@ -12,6 +12,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use ids::{Epoch, Millis, Sid};
+use probe::Probe;
 
 use super::{Peer, PeerMode};
 use crate::message::Hello;
@@ -87,6 +88,7 @@ impl Peer {
         let grace_ms = self.limits.suspect_ms.saturating_mul(GRACE_TIMEOUT_FACTOR).min(self.limits.init_ms);
         self.founding.is_grace_over = now >= *self.founding.grace_ends.get_or_insert(now.plus(grace_ms));
         if self.founding.is_grace_over && self.electorate.is_voter(self.me) {
+            Probe::GracePeriodEnds.reach();
             out.push(Action::Tell(ZabEvent::StartsWithout { member }));
         }
     }
@@ -113,6 +115,7 @@ impl Peer {
         if let PeerMode::Leading(leader) = &mut self.mode
             && needed_founders
         {
+            Probe::LeaderSkipsLostEpochs.reach();
             leader.begin_above(Epoch::new(self.epochs.current.to_u32().saturating_add(RECOVERY_EPOCH_GAP)));
         }
     }

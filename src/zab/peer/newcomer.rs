@@ -11,6 +11,7 @@
 use alloc::collections::BTreeSet;
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::{Peer, PeerMode};
 use crate::election::Candidacy;
@@ -124,6 +125,7 @@ impl Peer {
         if abstained || !self.abstains() {
             return;
         }
+        Probe::EmptyMemberStartsAbstaining.reach();
         match &mut self.mode {
             PeerMode::Looking => self.start_election(now, out),
             PeerMode::Leading(leader) if !leader.is_active() => {

@@ -6,6 +6,7 @@
 use alloc::collections::BTreeMap;
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::{Peer, PeerMode};
 use crate::leader::Priority;
@@ -70,6 +71,7 @@ impl Peer {
         if !leader.hand_over_to(&[successor], now, out) {
             return None;
         }
+        Probe::HandoverByPriority.reach();
         let waited_ms = self.handover_backoff.wait_ms(successor, self.limits.priority_wait_ms, now);
         self.handover_backoff.last.insert(successor, (now, waited_ms));
         self.after_input(now, out);

@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use ids::Millis;
+use probe::Probe;
 
 use super::{Peer, PeerMode};
 use crate::config::EnsembleConfig;
@@ -42,6 +43,7 @@ impl Peer {
     /// Adopts a newer committed configuration that another member reported in an election.
     pub(super) fn on_newer_config(&mut self, config: Arc<EnsembleConfig>, now: Millis, out: &mut Outbox) {
         if self.electorate.adopt(config) {
+            Probe::ElectionAdoptsNewerMemberList.reach();
             self.publish_config(now, out);
         }
     }

@@ -15,6 +15,7 @@
 use alloc::collections::BTreeMap;
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::yielding::Yielding;
 use super::{Peer, PeerMode};
@@ -111,6 +112,7 @@ impl Peer {
                 };
                 if is_elsewhere {
                     if is_designated && notification.vote.is_for(from) {
+                        Probe::MemberYieldsToSuccessor.reach();
                         self.support.yielding.on_missed_handover();
                     }
                     let reason = "the elected member does not lead";
@@ -160,6 +162,7 @@ impl Peer {
         let finds_none = |sid: Sid| looking.get(&sid).is_some_and(|(first, last)| *last >= first.plus(suspect_ms));
         let can_elect = self.electorate.is_quorum(|sid| sid == self.me || finds_none(sid));
         if can_elect && now >= self.support.connect_by && !self.abstains() && !self.election.has_elected_zookeeper() {
+            Probe::LearnerJoinsLookingVoters.reach();
             let reason = "joining it takes too long, and enough voters are looking for another leader";
             self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
         }
@@ -192,6 +195,7 @@ impl Peer {
         if self.electorate.is_quorum(|sid| sid == self.me || supports(sid)) {
             return;
         }
+        Probe::ElectedLeaderLosesSupport.reach();
         self.abandon_term(ZabEvent::Resigns { reason: "too few voters still support this leader" }, now, out);
     }
 

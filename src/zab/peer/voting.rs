@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::{Peer, PeerMode};
 use crate::election::ElectionAction;
@@ -45,6 +46,7 @@ impl Peer {
         self.election.announce(&mut votes);
         self.run_election_actions(votes, now, out);
         if successor == self.me {
+            Probe::SuccessorTakesOver.reach();
             self.handover_backoff.named_at = Some(now);
         }
         self.on_elected(successor, 0, now, out);

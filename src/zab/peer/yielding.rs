@@ -11,6 +11,7 @@
 use alloc::collections::btree_map::{BTreeMap, Entry};
 
 use ids::{Millis, Sid};
+use probe::Probe;
 
 use super::Peer;
 use crate::election::Candidacy;
@@ -108,6 +109,7 @@ impl Yielding {
     fn on_election(&mut self, limits: &ZabLimits, now: Millis) {
         self.end_attempt(limits, now);
         if self.state == State::Due {
+            Probe::MemberYields.reach();
             self.yields = self.yields.saturating_add(1);
             self.limit = now.plus(limits.init_ms);
             self.tried.clear();
@@ -158,6 +160,7 @@ impl Peer {
         if matches!(self.support.yielding.state, State::Until(until) if now >= until) {
             self.support.yielding.state = State::Candidate;
             if self.is_looking() {
+                Probe::YieldEndsWithoutLeader.reach();
                 self.start_election(now, out);
             }
         }

@@ -8,13 +8,14 @@ use toml::{Table, Value};
 use super::{code, none, root, rust, without_tests};
 
 /// Crates without access to clocks, files, sockets or threads.
-pub(super) const PURE: [&str; 3] = ["src/ids", "src/tree", "src/zab"];
+pub(super) const PURE: [&str; 4] = ["src/ids", "src/probe", "src/tree", "src/zab"];
 /// The libraries that pure crates may use. None of them needs std.
 const PURE_LIBRARIES: [&str; 4] = ["bytes", "hashbrown", "crc32fast", "thiserror"];
 /// Each crate of the product: its name, its folder, and the crates that it may depend on directly. It may also use `ids`,
-/// `random`, and whatever its dependencies use.
-const PRODUCT: [(&str, &str, &[&str]); 32] = [
+/// `probe`, `random`, and whatever its dependencies use.
+const PRODUCT: [(&str, &str, &[&str]); 33] = [
     ("ids", "src/ids", &[]),
+    ("probe", "src/probe", &[]),
     ("random", "src/random", &[]),
     ("tree", "src/tree", &[]),
     ("zab", "src/zab", &[]),
@@ -99,8 +100,8 @@ fn dependencies_follow_the_arrows() {
         let allowed = reachable(name, |name| row(name).unwrap().2.iter().map(|name| (*name).to_owned()).collect());
         for used in dependencies(folder) {
             let is_allowed = match (is_ours(&used), PURE.contains(&folder)) {
-                (true, true) => used == "ids",
-                (true, false) => allowed.contains(&used) || ["ids", "random"].contains(&used.as_str()),
+                (true, true) => ["ids", "probe"].contains(&used.as_str()),
+                (true, false) => allowed.contains(&used) || ["ids", "probe", "random"].contains(&used.as_str()),
                 (false, is_pure) => !is_pure || PURE_LIBRARIES.contains(&used.as_str()),
             };
             if !is_allowed {

@@ -4,6 +4,7 @@
 //! session away from the client's next connection, and repeat a write that the client regards as lost.
 
 use ids::Millis;
+use probe::Probe;
 use proto::keeper::Extensions;
 
 use super::{Phase, Session, is_set_watches};
@@ -39,6 +40,7 @@ impl Session {
         match self.member.as_ref().and_then(|name| cx.pool.verdict(name, check, self.key)) {
             None => {}
             Some(Verdict::Deliberate) if !std::mem::take(&mut self.has_stray_handshake) => {
+                Probe::ProxyClosesAfterMember.reach();
                 self.close(CloseReason::ClosedByMember, cx);
             }
             Some(_) => match self.obstacle(cx) {

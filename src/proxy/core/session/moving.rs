@@ -12,6 +12,7 @@
 use std::rc::Rc;
 
 use ids::{Millis, Zxid};
+use probe::Probe;
 use proto::jute::{decode, encode};
 use proto::keeper::{Extensions, ProxyExtensions, translate_reply};
 use proto::opcode::OpCode;
@@ -201,6 +202,7 @@ impl Session {
             (_, Step::Pausing { .. } | Step::Attaching | Step::Syncing { .. }) => Progress::Waiting,
             (xid::NOTIFICATION, Step::Replaying { delivered, .. }) => {
                 if !delivered.take(header.zxid, record) {
+                    Probe::ProxyReplaysEvent.reach();
                     portable.on_event(header.zxid, record);
                     replay_event(frame, cx);
                 }
@@ -209,6 +211,7 @@ impl Session {
             (xid::NOTIFICATION, Step::Rewatching { .. }) => {
                 // setWatches reports a deletion twice if both the data and the children were watched.
                 if portable.on_event(header.zxid, record) {
+                    Probe::ProxyRewatchFindsEvent.reach();
                     replay_event(frame, cx);
                 }
                 Progress::Waiting
@@ -224,6 +227,7 @@ impl Session {
             }
             (xid, _) => match self.requests.take(xid) {
                 Some((request, true)) => {
+                    Probe::ProxyRecoversWrite.reach();
                     cx.pool.stats.recovered_writes += 1;
                     let translated = translate(&request, self.extensions(), header, record);
                     self.deliver_reply(request, true, header, translated.as_deref().unwrap_or(frame), cx);

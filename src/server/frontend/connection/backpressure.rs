@@ -17,6 +17,7 @@ use std::time::Instant;
 use ids::SessionId;
 use metrics::{Counter, Metrics};
 use net::buffer::ReceiveBuffer;
+use probe::Probe;
 use proto::keeper::Extensions;
 use proto::opcode::OpCode;
 use runtime::clock::Now;
@@ -207,6 +208,8 @@ impl Backpressure {
         self.queues[cause as usize].insert(place, conn.id);
         assert!(conn.pause.place.replace((cause, place)).is_none(), "a connection has at most one position");
         if cause != PauseCause::OwnBacklog {
+            Probe::ReadingPausedByRequestLimit.reach_if(cause == PauseCause::Limit);
+            Probe::ReadingPausedByLog.reach_if(cause == PauseCause::Log);
             metrics.count(Counter::ThrottleWait, 1);
             conn.pause.held_since.get_or_insert(now.instant);
         }

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 
 use codec::quorum::PeerPacket;
 use ids::Zxid;
+use probe::Probe;
 use proto::quorum::payload::Capabilities;
 use status::roles::Mode;
 use zab::origin::EnsembleId;
@@ -75,6 +76,7 @@ impl Driver<'_> {
             self.drive(|peer, clock, out| peer.hand_over_to(&successors, clock, out));
         }
         if self.role.leads() && !self.role.is_paused() && self.db.prepared().counter() >= ROLL_OVER_AT {
+            Probe::HandoverBeforeCounterOverflow.reach();
             tracing::warn!("the zxid counter is about to overflow; starting a new epoch");
             self.drive(|peer, clock, out| peer.hand_over(false, clock, out));
         }
@@ -200,6 +202,7 @@ fn repeat_unanswered(requests: &mut Requests<'_>, suspended: Option<Vec<ToReplic
     requests.clients.syncs.take_all().for_each(|waiter| requests.sync(waiter));
     let Some(suspended) = suspended else { return };
     for (session, op) in requests.clients.forwarded.take_unanswered() {
+        Probe::SuspendedRequestRepeated.reach();
         let Clients { held, sessions, .. } = requests.clients;
         // If the connection has closed, these requests are rejected like any others from a former owner.
         match op {

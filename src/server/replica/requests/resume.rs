@@ -24,6 +24,7 @@
 use codec::quorum::PeerPacket;
 use ids::{SessionId, Sid, Xid, Zxid};
 use metrics::Counter;
+use probe::Probe;
 use tree::code::Code;
 use tree::request::Request;
 use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
@@ -46,6 +47,7 @@ impl Requests<'_> {
         let is_local = self.role.is_read_only() || self.clients.sessions.is_local(session);
         let is_lost = |seen| !is_local && self.db.tree().borrow().has_lost(seen, self.epoch());
         if is_password_right && is_lost(seen) {
+            Probe::ResumeAfterLostWrite.reach();
             return self.expire_after_loss(origin, session, seen);
         }
         // The proxy may have seen more than its client, which reconnects and is then judged by its own zxid.
@@ -56,6 +58,8 @@ impl Requests<'_> {
             return;
         }
         if !is_password_right || self.is_superseded(resumption) {
+            Probe::ResumeWithWrongPassword.reach_if(!is_password_right);
+            Probe::ResumeSuperseded.reach_if(is_password_right);
             return self.reject(origin, session);
         }
         let sessions = &mut self.clients.sessions;
@@ -134,6 +138,7 @@ impl Requests<'_> {
         let needs_fence = !is_safe || (is_by_client && !leading.db.refuses_writes());
         if let Some(member) = leading.member.as_mut().filter(|_| needs_fence) {
             if let Some(Owner::There(link)) = previous.filter(|_| !is_safe) {
+                Probe::FenceDismissesLearner.reach();
                 member.dismiss(link, session);
             }
             let sid = if let Owner::There(link) = owner { member.learner(link).map(|it| it.sid) } else { None };
@@ -170,6 +175,7 @@ impl Requests<'_> {
         let member = self.member.as_mut().expect("only a member has learners");
         member.connections.send(link, &PeerPacket::Revalidated { session, is_valid });
         if is_valid && has_moved_on {
+            Probe::SessionMovesDuringRevalidation.reach();
             member.dismiss(link, session);
         }
     }
