@@ -59,6 +59,8 @@ probes! {
     MemberYields,
     /// A learner finds that the successor has missed the handover, and yields to it.
     MemberYieldsToSuccessor,
+    /// A member gives up its candidacy, because it hears no quorum.
+    MemberYieldsInMinority,
     /// A yield ends before the other members have elected a leader.
     YieldEndsWithoutLeader,
     /// A looking member finds no other leader, and counts itself to join an existing one.

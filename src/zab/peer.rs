@@ -13,6 +13,7 @@ mod early_learners;
 mod fetch_backoff;
 mod first_contact;
 mod founding;
+mod minority;
 mod newcomer;
 mod observer_delay;
 mod priority;
@@ -409,6 +410,8 @@ impl Peer {
         }
         self.run_election_actions(votes, now, out);
         self.note_progress(from, notification, now);
+        self.note_heard(from, now);
+        self.update_minority(now, out);
         self.update_grace(now, out);
         self.after_input(now, out);
     }
@@ -534,7 +537,7 @@ impl Peer {
         out.push(Action::Stand(if keeps_clients { ServingState::HandingOver } else { ServingState::Idle }));
     }
 
-    /// Makes votes report the epoch in which the ensemble is running (ZOOKEEPER-1732).
+    /// Makes votes report the epoch in which the ensemble is running (ZOOKEEPER-1732), once this member serves.
     fn refresh_vote(&mut self) {
         let epoch = match &self.mode {
             PeerMode::Leading(leader) if leader.is_active() => leader.epoch(),
@@ -542,6 +545,7 @@ impl Peer {
             _ => return,
         };
         self.election.refresh_epoch(epoch);
+        self.founding.on_serving(epoch);
     }
 
     fn settle(&mut self, now: Millis, out: &mut Outbox) {

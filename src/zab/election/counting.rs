@@ -197,11 +197,22 @@ impl Election {
         }) && !self.unreachable.iter().any(|sid| mine.vote.is_for(*sid))
     }
 
+    /// Sends the result to the voters that may have seen no quorum, because they hear only the winner.
+    fn notify_dependent_voters(&mut self) {
+        let Some(running) = &self.running else { return };
+        let is_dependent = |sid: Sid| sid != self.me && !self.electorate.is_quorum(|it| it == self.me || it == sid);
+        let voters = running.received.iter().filter(|(sid, vote)| vote.is_ringkeeper && is_dependent(**sid));
+        self.result_waiters.extend(voters.map(|(sid, _)| *sid));
+    }
+
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionAction>) {
         let leader = vote.leader().expect("only votes for voters are counted");
         self.current = vote;
         self.current_round = self.round;
         self.state = self.state_under(leader);
+        if leader == self.me {
+            self.notify_dependent_voters();
+        }
         self.outcome = self.running.take().map(|running| {
             let votes = || running.established.iter().chain(&running.received);
             let supporters = votes().filter(|(_, counted)| counted.vote.is_for(leader)).map(|(sid, _)| *sid).collect();

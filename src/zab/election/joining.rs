@@ -3,6 +3,8 @@
 //! In ZooKeeper it never does. A server that reaches only the leader then never joins, and neither does one that has missed
 //! a handover, if the successor needs it. Counting itself is safe, because the leader still needs the promises of a quorum.
 //!
+//! For the same reason, it may take the word of a leader whose other followers it cannot hear.
+//!
 //! Invariant: only a report of the leader itself has this effect, and only on a server that votes and is known to belong to the
 //! same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
 
@@ -30,7 +32,10 @@ impl Election {
         let finds_no_other = running.has_resent && running.decide_at.is_none();
         let theirs = CountedVote::new(notification, notification.version);
         let follows = |sid: Sid| running.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
-        let has_quorum = self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
+        // This server may be unable to hear the other followers. An active leader resigns when it loses its quorum, and one that
+        // has won the round in which this server voted for it has just counted one.
+        let is_trusted = is_active(vote) || (notification.round == self.round && self.proposal == *vote);
+        let has_quorum = is_trusted || self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
         Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && finds_no_other && has_quorum);
         may_follow && (is_new_successor(vote) || finds_no_other) && has_quorum
     }
@@ -51,13 +56,16 @@ fn is_new_successor(leader: &Vote) -> bool {
     leader.epoch < 0
 }
 
+/// An active leader reports its new epoch, with the zxid that it had at its election.
+fn is_active(leader: &Vote) -> bool {
+    leader.epoch > i64::from(Zxid::from_wire(leader.zxid).epoch().to_u32())
+}
+
 /// Returns whether a server with the history `own` is ahead of a leader that is not active yet, and so cannot give it a promise.
 fn would_depose(own: &Vote, leader: &Vote) -> bool {
-    // An active leader reports its new epoch, with the zxid that it had at its election.
-    let is_active = leader.epoch > i64::from(Zxid::from_wire(leader.zxid).epoch().to_u32());
     if is_new_successor(leader) {
         own.zxid > leader.zxid
-    } else if is_active {
+    } else if is_active(leader) {
         own.epoch > leader.epoch
     } else {
         (own.epoch, own.zxid) > (leader.epoch, leader.zxid)

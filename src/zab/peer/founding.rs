@@ -40,12 +40,21 @@ pub(super) struct Founding {
     /// Set when a quorum has answered.
     grace_ends: Option<Millis>,
     is_grace_over: bool,
+    /// The last epoch in which this member has served.
+    served_in: Epoch,
 }
 
 impl Founding {
     /// Returns whether `sid` last reported that it has no data.
     pub fn is_known_empty(&self, sid: Sid) -> bool {
         self.answers.get(&sid) == Some(&Answer::Empty)
+    }
+
+    /// Forgets who was empty, once in each `epoch` in which this member serves. A voter that gets data does not report that.
+    pub fn on_serving(&mut self, epoch: Epoch) {
+        if core::mem::replace(&mut self.served_in, epoch) != epoch {
+            self.answers.values_mut().for_each(|answer| *answer = Answer::MayHaveData);
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use alloc::collections::BTreeMap;
 use ids::{Millis, Sid};
 use probe::Probe;
 
+use super::minority::Minority;
 use super::yielding::Yielding;
 use super::{Peer, PeerMode};
 use crate::leader::Leader;
@@ -50,14 +51,15 @@ pub(super) struct Support {
     is_overdue: bool,
     /// As a learner: when each looking voter was first and last heard.
     looking: BTreeMap<Sid, (Millis, Millis)>,
-    /// Unlike the other fields, this outlasts the term.
+    /// Unlike the other fields, these two outlast the term.
     pub yielding: Yielding,
+    pub minority: Minority,
 }
 
 impl Support {
     /// Returns whether this member is no candidate, so that another can win.
     pub fn is_yielding(&self) -> bool {
-        self.yielding.is_active()
+        self.yielding.is_active() || self.minority.yields()
     }
 
     /// Records the end of this member's term as `leader`.
@@ -78,6 +80,7 @@ impl Peer {
             stances: voters.iter().map(|sid| (*sid, Stance::Supports)).collect(),
             connect_by: now.plus(self.limits.suspect_ms.saturating_mul(CONNECT_TIMEOUT_FACTOR)),
             yielding: core::mem::take(&mut self.support.yielding),
+            minority: core::mem::take(&mut self.support.minority),
             ..Support::default()
         };
     }

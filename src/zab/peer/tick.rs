@@ -31,6 +31,7 @@ impl Peer {
         self.run_election_actions(votes, now, out);
         self.update_grace(now, out);
         self.end_yield_if_due(now, out);
+        self.update_minority(now, out);
         self.leave_unreached_leader(now, out);
         match &mut self.mode {
             PeerMode::Leading(leader) => leader.on_tick(&self.history, now, out),

@@ -4,9 +4,9 @@
 //! ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other, until one wins
 //! that they can reach. If no other member can win, yielding is the backoff between elections.
 //!
-//! A member also yields to a successor that has missed its handover.
+//! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
 //!
-//! Invariant: a yield always ends, and never helps a shorter history or a quorum of empty members to win.
+//! Invariant: a yield after a failed term always ends. No yield ever helps a shorter history or a quorum of empty members to win.
 
 use alloc::collections::btree_map::{BTreeMap, Entry};
 
@@ -131,9 +131,10 @@ impl Peer {
             self.support.yielding.state = State::Candidate;
         }
         self.support.yielding.on_election(&self.limits, now);
+        self.support.minority.looking_since = now;
         let own = Candidacy { last: Some(self.history.last()), current_epoch: self.epochs.current };
         let history = if self.epochs.seed().is_some() { restored::CANDIDACY } else { own };
-        let votes = self.support.yielding.is_active() && !self.abstains();
+        let votes = self.support.is_yielding() && !self.abstains();
         self.election.set_yielding(votes.then_some(history));
     }
 
@@ -167,7 +168,7 @@ impl Peer {
     }
 
     /// Returns false if the others might need the vote of an empty member, which has forgotten what it acknowledged.
-    fn may_yield(&self) -> bool {
+    pub(super) fn may_yield(&self) -> bool {
         let is_present = |sid: Sid| sid != self.me && self.election.is_reachable(sid);
         let is_empty = |sid: Sid| self.founding.is_known_empty(sid);
         let has_empty_voter = self.electorate.voters().iter().any(|sid| is_present(*sid) && is_empty(*sid));

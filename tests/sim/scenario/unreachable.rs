@@ -154,3 +154,39 @@ fn the_leader_warns_about_a_voter_that_could_not_take_over() {
         ensemble.assert_logged(2, "the other voters reach the quorum port of member 2 again");
     });
 }
+
+/// Regression: the first member passed on the vote of the last, which heard no quorum, and no leader was ever elected.
+#[test]
+fn the_hub_of_a_star_leads() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 5, Settings::default());
+        for node in 1..4 {
+            ensemble.inject(Fault::Partition { one: 1 << node, other: 0b1_1111 & !((2 << node) - 1) });
+        }
+        ensemble.wait_for("hub", |servers| servers[0].leads && servers.iter().all(|server| server.is_serving));
+    });
+}
+
+/// Regression: as above, but the last member had connections to a quorum, one of them to a stopped process.
+#[test]
+fn a_paused_voter_does_not_keep_a_member_a_candidate() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 4, Settings::default());
+        ensemble.pause(1);
+        ensemble.inject(Fault::Partition { one: 1 << 0, other: 1 << 3 });
+        ensemble.wait_for("other leader", |servers| servers[2].leads);
+    });
+}
+
+/// Regression: among five voters, it waited to hear another follower.
+#[test]
+fn a_member_that_reaches_only_the_leader_follows_it() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
+        let leader = ensemble.wait_for_agreement();
+        let member = (leader + 1) % 5;
+        ensemble.kill(&[member]);
+        ensemble.inject(Fault::Partition { one: 1 << member, other: 0b1_1111 & !(1 << member | 1 << leader) });
+        ensemble.restart(&[member]);
+    });
+}
