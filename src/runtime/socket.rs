@@ -147,7 +147,7 @@ impl Stream {
     pub fn shutdown(&self, how: Shutdown) -> io::Result<()> {
         match self.backend() {
             Backend::Os(socket) => net::shutdown(socket, how)?,
-            Backend::Simulated(stream) => stream.shutdown(),
+            Backend::Simulated(stream) => stream.shutdown(how == Shutdown::Write),
         }
         Ok(())
     }

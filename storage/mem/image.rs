@@ -216,6 +216,18 @@ impl MemDisk {
         }
     }
 
+    /// Calls `look` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a copy.
+    ///
+    /// # Panics
+    /// If the disk has a history.
+    pub fn visit_durable(&self, mut look: impl FnMut(&Path, &[u8])) {
+        let inner = self.inner.borrow();
+        assert!(inner.forgetful, "only a disk without history keeps its durable state current");
+        for (path, file) in &inner.base.names {
+            look(path, inner.base.files.get(file).map_or(&[], Vec::as_slice));
+        }
+    }
+
     /// Returns the disk after a crash now, in which all unsynced operations are lost.
     #[must_use]
     pub fn crash(&self) -> MemDisk {

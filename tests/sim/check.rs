@@ -1,374 +1,273 @@
-//! Consistency checks for a replicated tree, based on what members did and what clients observed. They perform no I/O.
+//! The checks of every run of an ensemble. They see what members report and what clients send and receive, and perform no I/O.
 //!
-//! - [`leadership`]: each epoch has one leader, and a leader is elected in time.
-//! - [`history`]: all members have the same history, which contains each acknowledged write exactly once.
-//! - [`sessions`]: each session's replies, zxids, watches and reads are correctly ordered.
-//! - [`state`]: a reference model of the values, sessions and ephemerals at any zxid.
-//! - [`batches`]: requests for the [`nested`] znodes have the results and the effects that a model gives them.
-//! - [`promises`]: members still honour their promises and acknowledgements after a crash.
+//! - [`event`] has the reports, and [`rules`] what the run's settings and faults allow.
+//! - [`history`]: all members have the same transactions, and the [model](crate::model) gives the state after each.
+//! - [`quorums`]: each commit and each epoch rests on the disks of a quorum of the [`members`].
+//! - [`promises`]: what a member sends to its leader is on its disk, and survives its crashes.
+//! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
+//! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
+//! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
-//! `Checks::observe` takes events in true time order and reports a violation immediately where it can. `Checks::finish`
-//! runs the checks that need the complete history: acknowledged writes, reads, watches and ephemerals.
-//!
-//! The checks are independent of the protocol. The client simulation identifies each write by session and xid, and
-//! recovers that id from the payload that members apply.
+//! Invariant: events arrive in true time order. A rule is checked at the moment at which it applies, unless it depends on what
+//! happens later. [`Checks::finish`] checks those.
 
-pub mod batches;
+pub mod clients;
+pub mod contents;
+pub mod event;
 pub mod history;
-pub mod leadership;
-pub mod nested;
+pub mod housekeeping;
+pub mod members;
+pub mod progress;
 pub mod promises;
-pub mod sessions;
-pub mod state;
+pub mod quorums;
+pub mod roles;
+pub mod rules;
 #[cfg(test)]
 mod tests;
 
+use crate::faults::Crash;
+use crate::files::OnDisk;
+use crate::model::Zxid;
 use crate::network::NodeId;
-use crate::schedule::Micros;
-use batches::{Batches, OpResult};
-use history::History;
-use leadership::Leadership;
-use nested::{Batch, Edits};
-use promises::{DurableState, Promises};
-use sessions::Sessions;
-use state::State;
+use crate::schedule::{MILLI, Micros};
+use crate::stream::StreamId;
+use crate::world::Traffic;
+use clients::Clients;
+use event::{Adoption, CheckEvent, Position};
+use history::{History, Proposal};
+use progress::{Activity, Progress};
+use promises::Promises;
+use quorums::Quorums;
+use roles::{Role, Roles};
+use rules::Rules;
 
-/// A transaction's position in the total order.
-pub type Zxid = u64;
-/// A session id.
-pub type Session = u64;
-/// A request's number within its session. It increases with each request.
-pub type Xid = u32;
-/// A znode path, represented by a number that the harness assigns.
-pub type Path = u32;
-
-/// The root, which is the parent of every znode that clients write, except for the [`nested`] ones.
-pub const ROOT: Path = Path::MAX;
-/// The znode with the ensemble's configuration.
-pub const CONFIG: Path = Path::MAX - 1;
-
-/// The id of a client's write, used to match a transaction with its reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct WriteId {
-    /// The client's session.
-    pub session: Session,
-    /// The request's xid.
-    pub xid: Xid,
-}
-
-/// The effect of a transaction, as far as the checks are concerned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Change {
-    /// Sets a znode's value, creating the znode if necessary.
-    Set {
-        /// The znode.
-        path: Path,
-        /// The owning session if this creates an ephemeral znode. `None` for other creates and for all updates.
-        owner: Option<Session>,
-    },
-    /// Creates a container or a TTL znode.
-    CreateTransient {
-        /// The znode.
-        path: Path,
-    },
-    /// Deletes a container or a TTL znode that is due.
-    Reap {
-        /// The znode.
-        path: Path,
-    },
-    /// Sets the values of two existing znodes.
-    SetBoth {
-        /// The two znodes.
-        paths: [Path; 2],
-    },
-    /// Deletes a znode and creates it again.
-    Replace {
-        /// The znode.
-        path: Path,
-    },
-    /// Deletes a znode.
-    Delete {
-        /// The znode.
-        path: Path,
-    },
-    /// Carries out a batch. It has no edits if the batch only checks.
-    Nested(Edits),
-    /// Creates a session.
-    SessionBegins(Session),
-    /// Closes a session and deletes its ephemerals.
-    SessionEnds(Session),
-    /// Changes the ensemble's membership.
-    Members,
-    /// Has no effect that is checked, for example a rejected request.
-    Nothing,
-}
-
-/// A transaction as a member applied it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Txn {
-    /// The transaction's zxid.
-    pub zxid: Zxid,
-    /// The digest of the encoded transaction.
-    pub payload: u64,
-    /// The digest of the tree after the transaction.
-    pub tree: u64,
-    /// The client write that caused it, if any.
-    pub write: Option<WriteId>,
-    /// The transaction's effect.
-    pub change: Change,
-}
-
-/// The kind of a client request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Call {
-    /// A write.
-    Write,
-    /// A sync. Its reply must reflect everything that any client had seen when it was sent.
-    Sync,
-    /// A read of a znode's value or metadata.
-    Read {
-        /// The znode.
-        path: Path,
-        /// Whether the read sets a watch.
-        watches: bool,
-    },
-}
-
-/// The content of a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Answer {
-    /// The write succeeded.
-    Written,
-    /// The write was rejected, or a sync completed.
-    Refused,
-    /// The write that set the znode's value. `None` if the znode does not exist, in which case no watch is set.
-    Value(Option<WriteId>),
-    /// The zxid at which the znode's value was set. `None` if the znode does not exist; a watch is set even then.
-    ModifiedAt(Option<Zxid>),
-    /// The [digest](state::digest_of) of the root's children.
-    Children(u64),
-}
-
-/// An event that the checks observe.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum CheckEvent {
-    /// A member became the leader of an epoch: a quorum has adopted its history.
-    BecameLeader {
-        /// The member.
-        member: NodeId,
-        /// The epoch.
-        epoch: u64,
-    },
-    /// A member applied a committed transaction.
-    Applied {
-        /// The member.
-        member: NodeId,
-        /// The transaction.
-        txn: Txn,
-    },
-    /// A member installed a complete state.
-    Installed {
-        /// The member.
-        member: NodeId,
-        /// The last transaction in the state.
-        zxid: Zxid,
-        /// Digest of the tree.
-        tree: u64,
-    },
-    /// A member lost its in-memory state and will replay what is on its disk.
-    Restarted {
-        /// The member.
-        member: NodeId,
-        /// Whether its disk was wiped as well.
-        is_wiped: bool,
-    },
-    /// A member has found at startup that its data is damaged.
-    FoundDamage {
-        /// The member.
-        member: NodeId,
-    },
-    /// A member promised a leader to reject all older epochs (ACKEPOCH).
-    Promised {
-        /// The member.
-        member: NodeId,
-        /// The promised epoch.
-        epoch: u32,
-    },
-    /// A member acknowledged that everything up to a zxid is on its disk. A zxid with counter 0 acknowledges the
-    /// epoch's initial history.
-    Acknowledged {
-        /// The member.
-        member: NodeId,
-        /// The acknowledged zxid.
-        zxid: Zxid,
-    },
-    /// A member has an epoch's initial history and has started to persist the epoch.
-    AdoptsEpoch {
-        /// The member.
-        member: NodeId,
-        /// The epoch.
-        epoch: u32,
-        /// The member's last transaction.
-        zxid: Zxid,
-        /// Whether this also replaces the member's state with a snapshot from the leader.
-        is_state_new: bool,
-    },
-    /// The leader told a member to truncate its log.
-    Truncates {
-        /// The member.
-        member: NodeId,
-        /// The last transaction that is kept.
-        zxid: Zxid,
-    },
-    /// A member recovered from its disk at startup.
-    Recovered {
-        /// The member.
-        member: NodeId,
-        /// What it found on disk.
-        memory: DurableState,
-    },
-    /// All sessions and ephemerals in a member's tree.
-    Inventory {
-        /// The member.
-        member: NodeId,
-        /// The last transaction applied to the tree.
-        zxid: Zxid,
-        /// Sessions, sorted.
-        sessions: Vec<Session>,
-        /// Ephemerals with their owners, sorted.
-        ephemerals: Vec<(Path, Session)>,
-    },
-    /// A client sends a request.
-    Invoked {
-        /// The client's session.
-        session: Session,
-        /// The request's xid.
-        xid: Xid,
-        /// The kind of request.
-        call: Call,
-    },
-    /// A client receives a reply.
-    Replied {
-        /// The client's session.
-        session: Session,
-        /// The xid of the request.
-        xid: Xid,
-        /// The last transaction that the reply reflects. For a write, this is the write's own zxid.
-        zxid: Zxid,
-        /// The content of the reply.
-        answer: Answer,
-    },
-    /// The request that a client sends is this batch.
-    BatchSent(WriteId, Batch),
-    /// The reply to a batch has this zxid and these results.
-    BatchAnswered(WriteId, Zxid, Vec<OpResult>),
-    /// A client receives a watch notification.
-    Notified {
-        /// The client's session.
-        session: Session,
-        /// The znode that changed.
-        path: Path,
-    },
-    /// A client's connection closed. Its unanswered requests may or may not take effect.
-    Disconnected {
-        /// The client's session.
-        session: Session,
-    },
-}
+/// The interval at which the checks look for things that should have happened.
+const DEADLINE_INTERVAL: Micros = 200 * MILLI;
 
 /// All checks.
-#[derive(Debug, Default)]
 pub struct Checks {
-    /// Epochs and their leaders.
-    pub leadership: Leadership,
-    /// The order of transactions.
-    pub history: History,
-    /// What each session observed.
-    pub sessions: Sessions,
-    /// What each member has promised and acknowledged.
-    pub promises: Promises,
-    batches: Batches,
-    /// The `Inventory` events, which `finish` compares with the history.
-    inventories: Vec<CheckEvent>,
+    rules: Rules,
+    history: History,
+    roles: Roles,
+    quorums: Quorums,
+    promises: Promises,
+    progress: Progress,
+    clients: Clients,
+    /// When the deadlines are checked next.
+    deadlines_at: Micros,
+}
+
+/// What is known about the servers at one moment.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    /// The time.
+    pub now: Micros,
+    /// The run's settings and faults.
+    pub rules: &'a Rules,
+    /// The transactions so far.
+    pub history: &'a History,
+    /// The members' roles so far.
+    pub roles: &'a Roles,
 }
 
 impl Checks {
-    /// Processes an event that happened at time `at`.
-    ///
-    /// # Errors
-    /// If the event violates a guarantee.
-    pub fn observe(&mut self, at: Micros, seen: CheckEvent) -> Result<(), String> {
-        match seen {
-            CheckEvent::BecameLeader { member, epoch } => self.leadership.leads(at, member, epoch),
-            CheckEvent::Applied { member, txn } => self.history.applied(member, txn),
-            CheckEvent::Installed { member, zxid, tree } => self.history.installed(member, zxid, tree),
-            CheckEvent::Restarted { member, is_wiped } => {
-                self.history.restarted(member);
-                if is_wiped {
-                    self.promises.wiped(member);
-                }
-                Ok(())
-            }
-            CheckEvent::FoundDamage { member } => {
-                self.promises.found_damage(member);
-                Ok(())
-            }
-            CheckEvent::Promised { member, epoch } => self.promises.promises(member, epoch, &self.history),
-            CheckEvent::Acknowledged { member, zxid } => self.promises.acknowledges(member, zxid),
-            CheckEvent::AdoptsEpoch { member, epoch, zxid, is_state_new } => {
-                self.promises.adopts_epoch(member, epoch, zxid, is_state_new);
-                Ok(())
-            }
-            CheckEvent::Truncates { member, zxid } => self.promises.truncates(member, zxid),
-            CheckEvent::Recovered { member, memory } => self.promises.recovered(member, memory, &self.history),
-            CheckEvent::Inventory { .. } => {
-                self.inventories.push(seen);
-                Ok(())
-            }
-            CheckEvent::Invoked { session, xid, call } => self.sessions.invoked(session, xid, call),
-            CheckEvent::Replied { session, xid, zxid, answer } => self.sessions.replied(session, xid, zxid, answer),
-            CheckEvent::BatchSent(id, batch) => {
-                self.batches.sent(id, batch);
-                Ok(())
-            }
-            CheckEvent::BatchAnswered(id, zxid, results) => {
-                self.batches.answered(id, zxid, results);
-                Ok(())
-            }
-            CheckEvent::Notified { session, path } => self.sessions.notified(session, path),
-            CheckEvent::Disconnected { session } => {
-                self.sessions.disconnected(session);
-                Ok(())
-            }
+    /// Creates the checks of a run.
+    pub fn new(rules: Rules) -> Checks {
+        Checks {
+            history: History::default(),
+            roles: Roles::new(rules.servers),
+            quorums: Quorums::new(&rules),
+            promises: Promises::default(),
+            progress: Progress::default(),
+            clients: Clients::default(),
+            deadlines_at: 0,
+            rules,
         }
     }
 
-    /// Ends the history at `kept`, because `recover` or `restore` has lost the rest. Returns the sessions that have seen
-    /// a lost transaction, each with the last one.
-    ///
-    /// # Errors
-    /// As [`Checks::finish`], for what has happened so far.
-    pub fn rewind(&mut self, kept: Zxid) -> Result<Vec<(Session, Zxid)>, String> {
-        self.finish()?;
-        self.history.truncate(kept);
-        Ok(self.sessions.rewind(kept))
+    /// Returns the transactions so far.
+    pub fn history(&self) -> &History {
+        &self.history
     }
 
-    /// Runs the checks that need the complete history. Call it when the run is over.
+    /// Returns the members' roles so far.
+    pub fn roles(&self) -> &Roles {
+        &self.roles
+    }
+
+    /// Handles the report of a server or a proxy.
     ///
     /// # Errors
-    /// If an observed event is inconsistent with the history.
-    pub fn finish(&self) -> Result<(), String> {
-        let state = State::of(&self.history)?;
-        self.history.finish(self.sessions.acknowledged())?;
-        self.sessions.finish(&state)?;
-        self.batches.finish(&self.history, &state)?;
-        for seen in &self.inventories {
-            let CheckEvent::Inventory { member, zxid, sessions, ephemerals } = seen else {
-                unreachable!("only inventory events are stored here")
-            };
-            state.check_inventory(*member, *zxid, sessions, ephemerals)?;
+    /// If it reveals a violation.
+    pub fn on_event(&mut self, now: Micros, node: NodeId, event: CheckEvent) -> Result<(), String> {
+        self.check_deadlines(now)?;
+        if self.quorums.is_foreign(node) && !matches!(event, CheckEvent::Serving { .. }) {
+            return Ok(());
+        }
+        match event {
+            CheckEvent::Proposed { txn, prev, applied } => {
+                let proposal = Proposal { leader: node, at: now, term_began: self.roles.last_change_of(node), applied };
+                self.clients.on_proposed(&txn, now);
+                self.history.propose(txn, prev, proposal, &self.rules)?;
+            }
+            CheckEvent::Applied { position, payload, is_committed } => {
+                self.history.check_applied(node, position, payload)?;
+                if is_committed {
+                    self.commit(now, node, position.zxid)?;
+                }
+            }
+            CheckEvent::Loaded(position) => {
+                self.roles.set(now, node, Role::Loading)?;
+                self.history.on_loaded(node, position)?;
+            }
+            CheckEvent::Contents(contents) => contents.check(node, &self.history)?,
+            CheckEvent::Serving { position, epoch, leads } => self.on_serving(now, node, position, epoch, leads)?,
+            CheckEvent::Idle => self.roles.set(now, node, Role::Idle)?,
+            CheckEvent::ReusesZxids(last) => self.history.forget_after(last)?,
+            CheckEvent::Rewound(last) => self.rewind(now, last)?,
+            CheckEvent::OnDisk(disk) => self.on_disk(node, disk)?,
+            CheckEvent::AdoptsEpoch(adoption) => self.on_adoption(now, node, &adoption)?,
+            CheckEvent::Promised(promise) => {
+                self.progress.count(now, node, Activity::Promise, 1)?;
+                self.quorums.on_promise(node, promise);
+                self.promises.on_promise(node, promise, &self.history)?;
+            }
+            CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
+            CheckEvent::Acknowledged(zxid) => {
+                self.roles.on_confirmation(now, node);
+                self.promises.on_acknowledged(node, zxid)?;
+            }
+            CheckEvent::Confirms => self.roles.on_confirmation(now, node),
+            CheckEvent::LogsMembers { zxid, committed } => {
+                self.promises.on_logs_members(node, zxid, committed, &self.history);
+            }
+            CheckEvent::Truncates(last) => self.promises.on_truncation(node, last)?,
+            CheckEvent::Recovered(stored) => {
+                self.quorums.on_recovered(node);
+                self.promises.on_recovered(node, stored, &self.history)?;
+            }
+            CheckEvent::FoundDamage => {
+                housekeeping::check_scrubbed(node, self.facts(now))?;
+                self.quorums.on_damage(node);
+            }
+            CheckEvent::Wiped => self.on_wiped(node),
+            CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
+            CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
+            CheckEvent::Proxied(conn, event) => self.clients.on_proxy_event(conn, event, &self.history),
         }
         Ok(())
     }
+
+    /// Handles the traffic of a client.
+    ///
+    /// # Errors
+    /// If it reveals a violation.
+    pub fn on_traffic(&mut self, now: Micros, client: NodeId, conn: StreamId, traffic: Traffic) -> Result<(), String> {
+        self.check_deadlines(now)?;
+        let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+        self.clients.on_traffic(client, conn, traffic, facts)
+    }
+
+    /// Handles the end of any process.
+    pub fn on_crash(&mut self, now: Micros, node: NodeId, how: Crash) {
+        if node >= self.rules.servers {
+            return self.clients.on_crash(node);
+        }
+        self.roles.set(now, node, Role::Down).expect("any member may be down");
+        self.history.on_crash(node);
+        if how == Crash::Wiped {
+            self.on_wiped(node);
+        }
+    }
+
+    /// Runs the checks that depend on what has happened later. Call it when the run is over.
+    ///
+    /// # Errors
+    /// If one fails.
+    pub fn finish(&self, now: Micros) -> Result<(), String> {
+        self.clients.finish(self.facts(now))
+    }
+
+    fn facts(&self, now: Micros) -> Facts<'_> {
+        Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles }
+    }
+
+    fn check_deadlines(&mut self, now: Micros) -> Result<(), String> {
+        if now < self.deadlines_at || self.rules.is_scripted {
+            return Ok(());
+        }
+        self.deadlines_at = now + DEADLINE_INTERVAL;
+        let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+        self.progress.check_lasting_faults(facts, &self.quorums)?;
+        self.clients.check_deadlines(facts)?;
+        housekeeping::check_reaped(facts)
+    }
+
+    /// Records that `member` regards the history up to `zxid` as committed.
+    fn commit(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
+        for zxid in self.history.commit(member, zxid)? {
+            self.quorums.check_commit(zxid, &self.history)?;
+            let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+            self.clients.on_committed(self.history.entry(zxid), facts)?;
+        }
+        Ok(())
+    }
+
+    fn on_serving(&mut self, now: Micros, member: NodeId, at: Position, epoch: u32, leads: bool) -> Result<(), String> {
+        self.quorums.check_lineage(member)?;
+        self.history.on_loaded(member, at)?;
+        if leads && !self.roles.has_had_leader(epoch) && !self.rules.is_standalone {
+            self.quorums.check_established(member, epoch, at.zxid, &self.history)?;
+        }
+        self.roles.set(now, member, Role::Serving { epoch, leads })?;
+        self.commit(now, member, at.zxid)
+    }
+
+    fn on_disk(&mut self, member: NodeId, disk: OnDisk) -> Result<(), String> {
+        self.promises.on_disk(member, disk)?;
+        self.quorums.on_disk(member, disk, &self.history)
+    }
+
+    fn on_adoption(&mut self, now: Micros, member: NodeId, adoption: &Adoption) -> Result<(), String> {
+        if self.quorums.is_founding_again(member, adoption, &self.history) {
+            self.quorums.check_founding(member, adoption.epoch, self.facts(now))?;
+            self.begin_new_ensemble(now)?;
+        }
+        // The leader adopts its epoch before any other member does.
+        if !self.promises.has_begun(adoption.epoch) {
+            self.progress.count(now, member, Activity::Promise, 1)?;
+            self.quorums.check_elected(member, adoption, &self.history)?;
+        }
+        self.promises.on_adoption(member, adoption);
+        Ok(())
+    }
+
+    fn on_wiped(&mut self, member: NodeId) {
+        self.quorums.on_wiped(member);
+        self.promises.on_wiped(member);
+    }
+
+    /// Continues with the history that `recover` or `restore` has kept. Its end may never have been committed.
+    fn rewind(&mut self, now: Micros, last: Zxid) -> Result<(), String> {
+        self.finish(now)?;
+        self.history.rewind(last);
+        self.quorums.on_rewound();
+        Ok(())
+    }
+
+    /// Continues with an empty history, whose epochs and zxids start again.
+    fn begin_new_ensemble(&mut self, now: Micros) -> Result<(), String> {
+        self.finish(now)?;
+        self.quorums.on_new_ensemble(&self.history);
+        self.history.clear();
+        self.roles.forget_epochs();
+        self.promises.forget_epochs();
+        self.clients.forget_sessions();
+        Ok(())
+    }
+}
+
+/// Formats a time for a message.
+fn ms(time: Micros) -> String {
+    format!("{} ms", time / MILLI)
 }

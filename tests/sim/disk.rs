@@ -1,30 +1,27 @@
-//! The simulated disk: the in-memory disk of `storage` with a request queue, so that every operation takes time and can
-//! be interrupted by a crash.
+//! The simulated disk: the in-memory disk of `storage`, on which every operation takes time and can be interrupted by a crash.
 //!
-//! Operations are served one at a time, in order. When an operation reaches the head of the queue, its write is applied
-//! but not synced. The world then advances time and calls `finish`, and the future resumes. A sync takes effect only at
-//! that point.
+//! Any number of operations are in flight, and each has its own latency, so they complete out of order. A change takes
+//! effect at the start or at the end of its operation. A sync takes effect only at its end.
 //!
-//! Invariant: a crash during an operation leaves its write unsynced, so the write is complete, lost or torn, depending
-//! on the seed. Operations still in the queue never reach the disk.
+//! Invariant: an operation completes even if its future is dropped. A write to a log segment also outlives its process, as
+//! one through io_uring does. Only a power failure cancels it.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::path::Path;
-use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use storage::MemDisk;
 use storage::disk::{Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, Wait};
-use storage::mem::MemFile;
+use storage::mem::{MemFile, block_on};
 use storage::scrub::ScrubTarget;
 use support::random::Random;
 
-use crate::schedule::Micros;
+use crate::schedule::{Micros, SECOND};
 
 /// The normal latency of an operation that makes data durable, in microseconds: the minimum and the random spread.
 const SYNC_US: (Micros, Micros) = (60, 240);
@@ -32,7 +29,9 @@ const SYNC_US: (Micros, Micros) = (60, 240);
 const OTHER_US: (Micros, Micros) = (4, 16);
 
 /// The maximum latency of any operation. A kernel gives up on a disk that hangs for longer.
-const LATENCY_MAX_US: Micros = 3_000_000;
+pub const LATENCY_MAX: Micros = 3 * SECOND;
+/// The longest time for which a write outlives its process. It is longer than a restart.
+const ORPHAN_MAX: Micros = SECOND;
 
 /// A node's disk. Clones refer to the same disk.
 #[derive(Clone)]
@@ -45,24 +44,29 @@ struct Queue {
     random: Random,
     /// The factor by which the normal latency is multiplied.
     slowness: u64,
-    next_op_id: u64,
-    waiting: VecDeque<(u64, Waker)>,
-    served: Option<Served>,
-    /// The id and latency of the operation that has just started, until the world collects it.
-    begun: Option<(u64, Micros)>,
-    operations: u64,
+    /// The number of operations that have started, which is also the id of the last one.
+    started: u64,
+    /// How often an operation has started or completed.
+    steps: u64,
+    in_flight: BTreeMap<u64, Operation>,
+    /// The ids and latencies of the operations that have just started, until the world collects them.
+    begun: Vec<(u64, Micros)>,
+    /// The task that waits for the writes of a dead process.
+    waiter: Option<Waker>,
 }
 
-struct Served {
-    op_id: u64,
-    is_done: bool,
+struct Operation {
+    complete: Box<dyn FnOnce()>,
+    /// The write to a segment, if it has not taken effect yet.
+    segment_write: Option<Box<dyn FnOnce()>>,
+    /// Whether its process has died.
+    is_orphan: bool,
+}
+
+/// Where an operation leaves its result.
+struct Completion<T> {
+    result: Option<T>,
     waker: Option<Waker>,
-}
-
-/// An operation's position in the queue, and then its exclusive use of the disk. Dropping it releases both.
-struct QueueSlot {
-    queue: Rc<RefCell<Queue>>,
-    op_id: u64,
 }
 
 impl SimDisk {
@@ -71,11 +75,11 @@ impl SimDisk {
         let queue = Queue {
             random,
             slowness: 1,
-            next_op_id: 0,
-            waiting: VecDeque::new(),
-            served: None,
-            begun: None,
-            operations: 0,
+            started: 0,
+            steps: 0,
+            in_flight: BTreeMap::new(),
+            begun: Vec::new(),
+            waiter: None,
         };
         Self { mem, queue: Rc::new(RefCell::new(queue)) }
     }
@@ -90,106 +94,140 @@ impl SimDisk {
         self.queue.borrow_mut().slowness = times;
     }
 
-    /// Returns the current latency factor.
-    pub fn slowness(&self) -> u64 {
-        self.queue.borrow().slowness
-    }
-
     /// Returns the number of operations that have started.
     pub fn operations(&self) -> u64 {
-        self.queue.borrow().operations
+        self.queue.borrow().started
     }
 
-    /// Returns the id and latency of the operation that started since the last call. Called by the world.
-    pub(crate) fn take_begun(&self) -> Option<(u64, Micros)> {
-        self.queue.borrow_mut().begun.take()
+    /// Returns a number that changes whenever an operation may have changed the files.
+    pub fn steps(&self) -> u64 {
+        self.queue.borrow().steps
     }
 
-    /// Completes the operation with this id. Called by the world when its latency has elapsed.
-    pub(crate) fn finish(&self, op_id: u64) {
+    /// Waits until no write of a dead process is in flight, as a server does when it locks its directory.
+    pub async fn wait_for_orphans(&self) {
+        poll_fn(|context| {
+            let queue = &mut *self.queue.borrow_mut();
+            let has_orphans = queue.in_flight.values().any(|operation| operation.is_orphan);
+            queue.waiter = has_orphans.then(|| context.waker().clone());
+            if has_orphans { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+
+    /// Gives the disk other contents, and cancels all operations. Its faults stay.
+    pub(crate) fn replace(&mut self, mem: MemDisk) {
+        mem.set_capacity(self.mem.capacity());
+        self.mem = mem;
         let queue = &mut *self.queue.borrow_mut();
-        // The caller may have dropped its future in the meantime.
-        if let Some(served) = queue.served.as_mut().filter(|served| served.op_id == op_id) {
-            served.is_done = true;
-            if let Some(waker) = served.waker.take() {
-                waker.wake();
+        queue.in_flight.clear();
+        queue.waiter = None;
+    }
+
+    /// Cancels the operations of a process that has died, except for its writes to segments.
+    pub(crate) fn on_process_death(&self) {
+        let queue = &mut *self.queue.borrow_mut();
+        queue.waiter = None;
+        for (id, operation) in std::mem::take(&mut queue.in_flight) {
+            if operation.is_orphan {
+                queue.in_flight.insert(id, operation);
+            } else if operation.segment_write.is_some() {
+                let latency = queue.random.bits() % ORPHAN_MAX;
+                queue.start(Operation { complete: Box::new(|| ()), is_orphan: true, ..operation }, latency);
             }
         }
     }
 
-    async fn turn(&self) -> QueueSlot {
-        let turn = {
-            let queue = &mut *self.queue.borrow_mut();
-            queue.next_op_id += 1;
-            QueueSlot { queue: Rc::clone(&self.queue), op_id: queue.next_op_id }
+    /// Returns the ids and latencies of the operations that have started since the last call.
+    pub(crate) fn take_begun(&self) -> Vec<(u64, Micros)> {
+        std::mem::take(&mut self.queue.borrow_mut().begun)
+    }
+
+    /// Completes the operation with this id, whose latency has elapsed. Returns false if it was cancelled.
+    pub(crate) fn finish(&self, id: u64) -> bool {
+        let queue = &mut *self.queue.borrow_mut();
+        let Some(operation) = queue.in_flight.remove(&id) else { return false };
+        queue.steps += 1;
+        if let Some(write) = operation.segment_write {
+            write();
+        }
+        (operation.complete)();
+        if let Some(waiter) = queue.waiter.take() {
+            waiter.wake();
+        }
+        true
+    }
+
+    /// Runs an operation whose `effect` comes at its end.
+    async fn at_end<T: 'static>(&self, latency: (Micros, Micros), effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
+        self.submit(latency, None, effect).await
+    }
+
+    /// Runs a short operation whose `effect` comes at its start or at its end.
+    async fn at_any_time<T: 'static>(&self, effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
+        if self.is_early() {
+            let result = effect(&self.mem);
+            self.at_end(OTHER_US, |_| result).await
+        } else {
+            self.at_end(OTHER_US, effect).await
+        }
+    }
+
+    fn is_early(&self) -> bool {
+        self.queue.borrow_mut().random.chance(50)
+    }
+
+    async fn submit<T: 'static>(
+        &self,
+        latency: (Micros, Micros),
+        segment_write: Option<Box<dyn FnOnce()>>,
+        effect: impl FnOnce(&MemDisk) -> T + 'static,
+    ) -> T {
+        let completion = Rc::new(RefCell::new(Completion { result: None, waker: None }));
+        let receiver = Rc::downgrade(&completion);
+        let mem = self.mem.clone();
+        let complete = move || {
+            let result = effect(&mem);
+            if let Some(completion) = receiver.upgrade() {
+                completion.borrow_mut().set(result);
+            }
         };
-        poll_fn(|context| turn.queue.borrow_mut().poll_turn(turn.op_id, context)).await;
-        turn
+        {
+            let queue = &mut *self.queue.borrow_mut();
+            let latency = queue.draw_latency(latency);
+            queue.start(Operation { complete: Box::new(complete), segment_write, is_orphan: false }, latency);
+        }
+        poll_fn(|context| {
+            let completion = &mut *completion.borrow_mut();
+            completion.waker = Some(context.waker().clone());
+            completion.result.take().map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
     }
 }
 
 impl Queue {
-    fn poll_turn(&mut self, op_id: u64, context: &Context<'_>) -> Poll<()> {
-        let is_first = self.waiting.front().is_none_or(|(first, _)| *first == op_id);
-        if self.served.is_none() && is_first {
-            self.waiting.retain(|(waiting, _)| *waiting != op_id);
-            self.served = Some(Served { op_id, is_done: false, waker: None });
-            return Poll::Ready(());
-        }
-        match self.waiting.iter_mut().find(|(waiting, _)| *waiting == op_id) {
-            Some((_, waker)) => waker.clone_from(context.waker()),
-            None => self.waiting.push_back((op_id, context.waker().clone())),
-        }
-        Poll::Pending
+    fn draw_latency(&mut self, (least, spread): (Micros, Micros)) -> Micros {
+        let time = least + self.random.bits() % spread;
+        // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
+        let spike = if self.random.chance(1) { 50 } else { 1 };
+        (time * self.slowness * spike).min(LATENCY_MAX)
+    }
+
+    fn start(&mut self, operation: Operation, latency: Micros) {
+        self.started += 1;
+        self.steps += 1;
+        self.in_flight.insert(self.started, operation);
+        self.begun.push((self.started, latency));
     }
 }
 
-impl QueueSlot {
-    /// Waits for the operation's latency to elapse.
-    async fn served(&self, (least, spread): (Micros, Micros)) {
-        {
-            let queue = &mut *self.queue.borrow_mut();
-            queue.operations += 1;
-            let time = least + queue.random.bits() % spread;
-            // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
-            let hiccup = if queue.random.chance(1) { 50 } else { 1 };
-            // Cap the latency, so that an operation does not outlast a slow-disk fault by much.
-            queue.begun = Some((self.op_id, (time * queue.slowness * hiccup).min(LATENCY_MAX_US)));
+impl<T> Completion<T> {
+    fn set(&mut self, result: T) {
+        self.result = Some(result);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
         }
-        poll_fn(|context| {
-            let served = &mut self.queue.borrow_mut().served;
-            let served =
-                served.as_mut().filter(|served| served.op_id == self.op_id).expect("this operation is being served");
-            if served.is_done {
-                return Poll::Ready(());
-            }
-            served.waker = Some(context.waker().clone());
-            Poll::Pending
-        })
-        .await;
-    }
-}
-
-impl Drop for QueueSlot {
-    fn drop(&mut self) {
-        let queue = &mut *self.queue.borrow_mut();
-        queue.waiting.retain(|(waiting, _)| *waiting != self.op_id);
-        if queue.served.as_ref().is_some_and(|served| served.op_id == self.op_id) {
-            queue.served = None;
-        }
-        if queue.served.is_none()
-            && let Some((_, waker)) = queue.waiting.front()
-        {
-            waker.wake_by_ref();
-        }
-    }
-}
-
-/// Returns the result of an in-memory disk operation, which is always ready immediately.
-fn expect_ready<T>(future: impl Future<Output = T>) -> T {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result,
-        Poll::Pending => unreachable!("the in-memory disk of a simulated disk never blocks"),
     }
 }
 
@@ -198,50 +236,40 @@ impl Disk for SimDisk {
     type Map = <MemDisk as Disk>::Map;
 
     async fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        let turn = self.turn().await;
-        let result = expect_ready(self.mem.create_dir(dir));
-        turn.served(OTHER_US).await;
-        result
+        let dir = dir.to_owned();
+        self.at_any_time(move |mem| block_on(mem.create_dir(&dir))).await
     }
 
     async fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
-        let turn = self.turn().await;
-        turn.served(OTHER_US).await;
-        expect_ready(self.mem.list(dir))
+        let dir = dir.to_owned();
+        self.at_any_time(move |mem| block_on(mem.list(&dir))).await
     }
 
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<SimFile> {
-        let turn = self.turn().await;
-        let result = expect_ready(self.mem.open(path, open, strategy));
-        turn.served(OTHER_US).await;
-        Ok(SimFile { disk: self.clone(), file: result? })
+        let is_segment = path.file_stem().is_some_and(|stem| stem == "segment");
+        let path = path.to_owned();
+        let file = self.at_any_time(move |mem| block_on(mem.open(&path, open, strategy))).await?;
+        Ok(SimFile { disk: self.clone(), file: Rc::new(file), is_segment })
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let turn = self.turn().await;
-        let result = expect_ready(self.mem.rename(from, to));
-        turn.served(OTHER_US).await;
-        result
+        let (from, to) = (from.to_owned(), to.to_owned());
+        self.at_any_time(move |mem| block_on(mem.rename(&from, &to))).await
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
-        let turn = self.turn().await;
-        let result = expect_ready(self.mem.remove(path));
-        turn.served(OTHER_US).await;
-        result
+        let path = path.to_owned();
+        self.at_any_time(move |mem| block_on(mem.remove(&path))).await
     }
 
     async fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        let turn = self.turn().await;
-        let result = expect_ready(self.mem.remove_dir(dir));
-        turn.served(OTHER_US).await;
-        result
+        let dir = dir.to_owned();
+        self.at_any_time(move |mem| block_on(mem.remove_dir(&dir))).await
     }
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let turn = self.turn().await;
-        turn.served(SYNC_US).await;
-        expect_ready(self.mem.sync_dir(dir))
+        let dir = dir.to_owned();
+        self.at_end(SYNC_US, move |mem| block_on(mem.sync_dir(&dir))).await
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {
@@ -269,9 +297,9 @@ impl Disk for SimDisk {
     }
 
     async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
-        let turn = self.turn().await;
-        turn.served(SYNC_US).await;
-        expect_ready(self.mem.write_text(path, text))
+        let path = path.to_owned();
+        let text = text.to_owned();
+        self.at_end(SYNC_US, move |mem| block_on(mem.write_text(&path, &text))).await
     }
 
     fn scrub_target(&self, path: &Path) -> ScrubTarget {
@@ -282,7 +310,29 @@ impl Disk for SimDisk {
 /// A file of a [`SimDisk`].
 pub struct SimFile {
     disk: SimDisk,
-    file: MemFile,
+    file: Rc<MemFile>,
+    is_segment: bool,
+}
+
+impl SimFile {
+    /// Writes at the start or at the end of one operation, which ends with a sync if the write `is_durable`.
+    async fn write_once(&self, buffer: Vec<u8>, len: usize, offset: u64, is_durable: bool) -> io::Result<()> {
+        let written = Rc::new(RefCell::new(Ok(())));
+        let (file, result) = (Rc::clone(&self.file), Rc::clone(&written));
+        let write = move || *result.borrow_mut() = block_on(file.write(buffer, len, offset));
+        let mut segment_write: Option<Box<dyn FnOnce()>> = None;
+        if self.is_segment && !self.disk.is_early() {
+            segment_write = Some(Box::new(write));
+        } else {
+            write();
+        }
+        let file = Rc::clone(&self.file);
+        let end = move |_: &MemDisk| {
+            written.replace(Ok(()))?;
+            if is_durable { block_on(file.sync()) } else { Ok(()) }
+        };
+        self.disk.submit(if is_durable { SYNC_US } else { OTHER_US }, segment_write, end).await
+    }
 }
 
 impl DiskFile for SimFile {
@@ -293,34 +343,70 @@ impl DiskFile for SimFile {
     }
 
     async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
-        let turn = self.disk.turn().await;
-        let result = expect_ready(self.file.write(buffer, len, offset));
-        turn.served(OTHER_US).await;
-        result
+        self.write_once(buffer, len, offset, false).await
     }
 
     async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
-        let turn = self.disk.turn().await;
-        let result = expect_ready(self.file.write(buffer, len, offset));
-        turn.served(SYNC_US).await;
-        result?;
-        expect_ready(self.file.sync())
+        self.write_once(buffer, len, offset, true).await
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
-        let turn = self.disk.turn().await;
-        let result = expect_ready(self.file.allocate(len));
-        turn.served(OTHER_US).await;
-        result
+        let file = Rc::clone(&self.file);
+        self.disk.at_any_time(move |_| block_on(file.allocate(len))).await
     }
 
     async fn sync(&self) -> io::Result<()> {
-        let turn = self.disk.turn().await;
-        turn.served(SYNC_US).await;
-        expect_ready(self.file.sync())
+        let file = Rc::clone(&self.file);
+        self.disk.at_end(SYNC_US, move |_| block_on(file.sync())).await
     }
 
     async fn close(self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::poll_once;
+
+    use storage::disk::BLOCK;
+
+    use super::*;
+
+    /// Returns a disk, and a file on it that has one block of zeros.
+    fn with_file(name: &str, seed: u64) -> (SimDisk, SimFile) {
+        let disk = SimDisk::new(MemDisk::without_history(), Random::new(seed));
+        block_on(disk.mem.create_dir("/log".as_ref())).unwrap();
+        let file =
+            block_on(disk.mem.open(&Path::new("/log").join(name), OpenMode::Fresh, Strategy::default())).unwrap();
+        block_on(file.allocate(BLOCK as u64)).unwrap();
+        (disk.clone(), SimFile { disk, file: Rc::new(file), is_segment: name.starts_with("segment") })
+    }
+
+    #[test]
+    fn a_later_operation_may_complete_first() {
+        let (disk, file) = with_file("epochs", 1);
+        let (mut first, mut second) = (Box::pin(file.sync()), Box::pin(file.sync()));
+        assert!(block_on(poll_once(&mut first)).is_none() && block_on(poll_once(&mut second)).is_none());
+        disk.finish(disk.take_begun()[1].0);
+        assert!(block_on(poll_once(&mut first)).is_none() && block_on(poll_once(&mut second)).is_some());
+    }
+
+    #[test]
+    fn a_write_to_a_segment_may_land_after_its_process_has_died() {
+        let lands_late = |seed| {
+            let (disk, file) = with_file("segment.1", seed);
+            let is_written = || disk.mem.bytes("/log/segment.1".as_ref()).unwrap()[0] == 1;
+            block_on(poll_once(file.write(vec![1; BLOCK], BLOCK, 0)));
+            disk.on_process_death();
+            let is_pending = !is_written();
+            assert_eq!(block_on(poll_once(disk.wait_for_orphans())).is_none(), is_pending);
+            for (id, _) in disk.take_begun() {
+                disk.finish(id);
+            }
+            assert!(is_written());
+            is_pending
+        };
+        assert!((0..10).any(lands_late));
     }
 }

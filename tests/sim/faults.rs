@@ -12,7 +12,9 @@ mod draw;
 mod elections;
 mod failovers;
 mod isolation;
+pub mod lasting;
 mod rolling;
+pub mod timeline;
 mod wipes;
 
 use std::fmt;
@@ -48,13 +50,15 @@ pub enum Profile {
     Wipes,
     /// Each member in turn is killed, restarted and frozen, while the others are healthy.
     Rolling,
+    /// Faults stay until the run is nearly over, but a quorum can reach one of its members.
+    Lasting,
     /// All kinds of faults, with static membership.
     Chaos,
 }
 
 impl Profile {
     /// Every profile.
-    pub const ALL: [Profile; 12] = [
+    pub const ALL: [Profile; 13] = [
         Self::Calm,
         Self::Crashes,
         Self::Partitions,
@@ -66,6 +70,7 @@ impl Profile {
         Self::Members,
         Self::Wipes,
         Self::Rolling,
+        Self::Lasting,
         Self::Chaos,
     ];
 
@@ -83,6 +88,7 @@ impl Profile {
             Self::Members => "members",
             Self::Wipes => "wipes",
             Self::Rolling => "rolling",
+            Self::Lasting => "lasting",
             Self::Chaos => "chaos",
         }
     }
@@ -172,6 +178,11 @@ pub enum Fault {
         node: NodeId,
         /// The node whose address is outdated.
         target: NodeId,
+    },
+    /// A machine gets a new address, and its name follows. Its connections break, and the old address gets no answer.
+    NewAddress {
+        /// The node.
+        node: NodeId,
     },
     /// A member finds its tree corrupt in memory, if it writes a snapshot or synchronizes a learner during the fault.
     CorruptTree {
@@ -270,20 +281,17 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Returns the nodes whose disks the fault makes fail, or damages.
-    pub fn harmed_disks(&self) -> NodeSet {
+    /// Returns the nodes whose disks the fault makes fail.
+    pub fn failing_disks(&self) -> NodeSet {
         match self {
-            Self::FailingSync { node, .. }
-            | Self::FailingWrite { node, .. }
-            | Self::FullDisk { node }
-            | Self::Damage { node, .. } => 1 << node,
+            Self::FailingSync { node, .. } | Self::FailingWrite { node, .. } | Self::FullDisk { node } => 1 << node,
             _ => 0,
         }
     }
 
     /// Returns whether the fault is instantaneous, so that its end time is irrelevant.
     pub fn is_instant(&self) -> bool {
-        matches!(self, Self::Break { .. } | Self::Stop { .. } | Self::Damage { .. })
+        matches!(self, Self::Break { .. } | Self::Stop { .. } | Self::Damage { .. } | Self::NewAddress { .. })
     }
 }
 
@@ -324,6 +332,7 @@ impl fmt::Display for Fault {
             Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
             Self::NoDns { node } => write!(f, "n{node}: name lookups fail"),
             Self::StaleDns { node, target } => write!(f, "n{node}: the address of n{target} is stale"),
+            Self::NewAddress { node } => write!(f, "n{node}: new address"),
             Self::CorruptTree { node } => write!(f, "n{node}: a snapshot finds the tree corrupt"),
             Self::Damage { node, damage } => write!(f, "n{node}: {damage:?}"),
             Self::Disaster { remedy, .. } => write!(f, "disaster, and then {remedy:?}"),

@@ -7,7 +7,7 @@
 //! - [`faults`] plans which faults occur, and when.
 //! - [`trace`] records a run's timeline and fingerprint.
 //! - [`run`] runs many seeds and shrinks failures.
-//! - [`check`] checks the consistency guarantees.
+//! - [`check`] checks the guarantees, with a [`model`] of the service and its own reader of the servers' [`files`].
 //! - [`ensemble`] runs the real servers with simulated clients.
 //! - [`paxos`] is single-decree Paxos, a small protocol that also runs in the simulator.
 
@@ -17,6 +17,8 @@ pub mod check;
 pub mod disk;
 pub mod ensemble;
 pub mod faults;
+pub mod files;
+pub mod model;
 pub mod network;
 pub mod paxos;
 pub mod run;

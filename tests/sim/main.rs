@@ -4,25 +4,27 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
+use std::cmp::Reverse;
 use std::fmt::Debug;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use client::injected_bug::InjectedClientBug;
+use probe::Probe;
+use sim::ensemble::ServerBug;
 use sim::ensemble::disaster::DisasterTrial;
-use sim::ensemble::forger::ForgedTrial;
 use sim::ensemble::keeper::KeeperTrial;
 use sim::ensemble::overload::OverloadTrial;
 use sim::ensemble::proxied::bugs::ProxyBug;
 use sim::ensemble::proxied::trial::ProxyTrial;
-use sim::ensemble::trial::{EnsembleTrial, StaleListTrial};
+use sim::ensemble::trial::{EnsembleTrial, ServerBugTrial};
 use sim::ensemble::users::trial::RecipeTrial;
 use sim::ensemble::users::{ClientBug, Recipe};
 use sim::faults::Profile;
 use sim::paxos::Bug;
 use sim::paxos::trial::PaxosTrial;
-use sim::run::{Failure, Range, Summary, Trial, play, run_seeds};
+use sim::run::{Failure, Range, Summary, Trial, play, run_seeds, shrink};
 use sim::trace::{Detail, TAIL_LINES};
 
 const DETAILS: [(&str, Detail); 3] =
@@ -36,7 +38,7 @@ const CLIENT_BUGS: [(&str, ClientBug); 4] = [
 ];
 
 /// Runs seeds in the deterministic simulator. See tests/sim/README.md.
-#[derive(Parser)]
+#[derive(Clone, Parser)]
 #[command(name = "sim", args_override_self = true)]
 struct Options {
     /// What to simulate
@@ -51,6 +53,15 @@ struct Options {
     /// Run this many consecutive seeds, and stop at the first failure. Without it, one seed runs and prints its trace
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
+    /// Continue after a failure, and print one line for each
+    #[arg(long, requires = "seeds")]
+    keep_going: bool,
+    /// Run --seeds new seeds for each combination of a profile and a protocol but Paxos, and fail if a probe is not reached
+    #[arg(long, requires = "seeds", conflicts_with_all = ["protocol", "profile", "recipe", "bug"])]
+    sweep: bool,
+    /// Print how often each probe was reached
+    #[arg(long)]
+    probes: bool,
     /// The number of seeds that run in parallel
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -83,18 +94,45 @@ enum Protocol {
     Paxos,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum ZabBug {
-    ForgedConfirmation,
-    TrustsStaleList,
+impl Protocol {
+    /// Returns about how many ordinary seeds take as long as one of this protocol. A sweep runs that much fewer of them.
+    fn cost(self) -> u64 {
+        match self {
+            Protocol::Overload => 10,
+            Protocol::Disaster => 3,
+            _ => 1,
+        }
+    }
+
+    /// Returns whether it can run under `profile`.
+    fn has(self, profile: Profile) -> bool {
+        match self {
+            Protocol::Disaster => !matches!(profile, Profile::Members | Profile::Wipes | Profile::Lasting),
+            Protocol::Overload => profile == Profile::Calm,
+            _ => true,
+        }
+    }
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    options.check().and_then(|()| options.run()).unwrap_or_else(|problem| {
+    let prints_probes = options.probes || options.sweep;
+    let result = options.check().and_then(|()| if options.sweep { options.run_all() } else { options.run() });
+    if prints_probes {
+        print_probes();
+    }
+    result.unwrap_or_else(|problem| {
         eprintln!("error: {problem}");
         ExitCode::from(2)
     })
+}
+
+fn print_probes() {
+    let mut probes = Probe::ALL.to_vec();
+    probes.sort_by_key(|probe| Reverse(probe.count()));
+    for probe in probes {
+        println!("{:>10} {probe:?}", probe.count());
+    }
 }
 
 impl Options {
@@ -104,7 +142,7 @@ impl Options {
             _ if self.seed.checked_add(self.seeds.unwrap_or(1)).is_none() => "the last seed must fit in 64 bits",
             _ if self.recipe.is_some() && self.protocol != Protocol::Recipes => "--recipe requires --protocol recipes",
             Protocol::Disaster | Protocol::Overload if self.bug.is_some() => "this --protocol has no --bug",
-            Protocol::Disaster if matches!(self.profile, Profile::Members | Profile::Wipes) => {
+            Protocol::Disaster if !self.protocol.has(self.profile) => {
                 "--protocol disaster does not have this profile; try chaos"
             }
             _ => return Ok(()),
@@ -112,22 +150,42 @@ impl Options {
         Err(problem.to_owned())
     }
 
+    /// Runs every combination of protocol and profile with the next seeds.
+    fn run_all(self) -> Result<ExitCode, String> {
+        let mut has_passed = true;
+        let mut seed = self.seed;
+        for profile in Profile::ALL {
+            for &protocol in Protocol::value_variants().iter().filter(|it| **it != Protocol::Paxos && it.has(profile)) {
+                let seeds = self.seeds.map(|seeds| seeds.div_ceil(protocol.cost()));
+                let options = Options { protocol, profile, seed, seeds, keep_going: true, ..self.clone() };
+                options.check()?;
+                has_passed &= options.run()? == ExitCode::SUCCESS;
+                seed += seeds.unwrap_or(1);
+            }
+        }
+        println!("the seeds from {} to {} have run", self.seed, seed - 1);
+        for probe in Probe::ALL.iter().filter(|probe| probe.count() == 0) {
+            println!("FAILED, no seed has reached the probe {probe:?}");
+            has_passed = false;
+        }
+        Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
     fn run(self) -> Result<ExitCode, String> {
         let Options { profile, recipe, .. } = self;
         Ok(match self.protocol {
-            Protocol::Zab => match self.bug([ZabBug::ForgedConfirmation, ZabBug::TrustsStaleList].map(with_name))? {
-                None => self.play(&EnsembleTrial { profile }),
-                Some(ZabBug::ForgedConfirmation) => self.play(&ForgedTrial { profile }),
-                Some(ZabBug::TrustsStaleList) => Options { profile: Profile::Members, ..self }.play(&StaleListTrial),
-            },
+            Protocol::Zab => {
+                match self.bug([ServerBug::ForgedConfirmation, ServerBug::TrustsStaleList].map(with_name))? {
+                    None => self.play(&EnsembleTrial { profile }),
+                    Some(bug) => {
+                        let profile = if bug == ServerBug::TrustsStaleList { Profile::Members } else { profile };
+                        Options { profile, ..self }.play(&ServerBugTrial { profile, bug })
+                    }
+                }
+            }
             Protocol::Disaster => self.play(&DisasterTrial { profile }),
             Protocol::Recipes => self.play(&RecipeTrial { recipe, profile, mistake: self.bug(CLIENT_BUGS)? }),
-            Protocol::Proxy => {
-                let trial = ProxyTrial::new(profile, self.bug(ProxyBug::ALL.map(with_name))?);
-                let code = self.play(&trial);
-                println!("totals of the proxies: {:?}", trial.into_totals());
-                code
-            }
+            Protocol::Proxy => self.play(&ProxyTrial::new(profile, self.bug(ProxyBug::ALL.map(with_name))?)),
             Protocol::Keeper => self.play(&KeeperTrial::new(profile, self.bug(ProxyBug::KEEPER.map(with_name))?)),
             Protocol::Overload => Options { profile: Profile::Calm, ..self }.play(&OverloadTrial),
             Protocol::Paxos => {
@@ -158,19 +216,24 @@ impl Options {
         if outcome.result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
-    /// Runs a range of seeds and reports the first failure.
+    /// Runs a range of seeds and reports the failures.
     fn play_range(&self, trial: &impl Trial, seeds: u64) -> ExitCode {
         let begun = Instant::now();
-        let Summary { played, events, fingerprint, failure } =
-            run_seeds(trial, &Range { first: self.seed, seeds, jobs: self.jobs });
+        let range = Range { first: self.seed, seeds, jobs: self.jobs, keeps_going: self.keep_going };
+        let Summary { played, events, fingerprint, failures } = run_seeds(trial, &range);
         let seconds = begun.elapsed().as_secs_f64();
-        let (profile, rate) = (self.profile.name(), played as f64 / seconds);
+        let (options, rate) = (self.to_arguments(), played as f64 / seconds);
         println!(
-            "{profile}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
+            "{options}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
         );
-        let Some(failure) = failure else { return ExitCode::SUCCESS };
-        self.report(&failure);
-        ExitCode::FAILURE
+        for (seed, message) in &failures {
+            if self.keep_going {
+                println!("FAILED, {options} --seed {seed}: {message}");
+            } else {
+                self.report(&shrink(trial, *seed));
+            }
+        }
+        if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     fn report(&self, failure: &Failure) {
@@ -180,10 +243,15 @@ impl Options {
         }
         println!("\nFAILED: {message}");
         println!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
-        let mut options = format!("--protocol {:?} --profile {}", self.protocol, self.profile.name()).to_lowercase();
-        options.extend(self.bug.as_ref().map(|bug| format!(" --bug {bug}")));
-        options.extend(self.recipe.map(|recipe| format!(" --recipe {recipe:?}")));
-        println!("for the full trace, run: sim {options} --seed {seed} --story messages");
+        println!("for the full trace, run: sim {} --seed {seed} --story messages", self.to_arguments());
+    }
+
+    /// Returns the arguments that select the runs, apart from their seeds.
+    fn to_arguments(&self) -> String {
+        let mut arguments = format!("--protocol {:?} --profile {}", self.protocol, self.profile.name()).to_lowercase();
+        arguments.extend(self.bug.as_ref().map(|bug| format!(" --bug {bug}")));
+        arguments.extend(self.recipe.map(|recipe| format!(" --recipe {recipe:?}")));
+        arguments
     }
 }
 

@@ -66,6 +66,11 @@ impl NetworkQuality {
         loss_percent: 10,
         duplicate_percent: 25,
     };
+
+    /// Returns the longest time that a packet takes.
+    pub fn latency_max(self) -> Micros {
+        self.latency_min_us + (self.jitter_us << self.spike_doublings)
+    }
 }
 
 /// The state of all links between nodes.
@@ -79,6 +84,8 @@ pub struct Network {
     extra_us: Vec<Micros>,
     /// The additional percentage of datagrams lost because of a fault.
     extra_loss_percent: usize,
+    /// The subnet of each node. It changes when the node gets a new address.
+    subnets: Vec<u8>,
     random: Random,
 }
 
@@ -86,7 +93,15 @@ impl Network {
     /// Creates a fully connected network.
     pub fn new(nodes: usize, quality: NetworkQuality, random: Random) -> Self {
         let pairs = nodes * nodes;
-        Self { nodes, quality, cuts: vec![0; pairs], extra_us: vec![0; pairs], extra_loss_percent: 0, random }
+        Self {
+            nodes,
+            quality,
+            cuts: vec![0; pairs],
+            extra_us: vec![0; pairs],
+            extra_loss_percent: 0,
+            subnets: vec![0; nodes],
+            random,
+        }
     }
 
     fn pair(&self, from: NodeId, to: NodeId) -> usize {
@@ -119,6 +134,16 @@ impl Network {
     /// Returns whether packets from `from` to `to` are currently dropped.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.cuts[self.pair(from, to)] > 0
+    }
+
+    /// Returns the subnet of each node.
+    pub fn subnets(&self) -> &[u8] {
+        &self.subnets
+    }
+
+    /// Gives a node a new address.
+    pub fn move_to_next_subnet(&mut self, node: NodeId) {
+        self.subnets[node] += 1;
     }
 
     /// Sets the additional latency of one direction.

@@ -1,12 +1,14 @@
-//! Runs many seeds, stops at the first failure, and shrinks its fault plan.
+//! Runs many seeds, and shrinks the fault plan of one that fails.
 //!
-//! Seeds run in parallel through `Trial::play`. For the lowest failing seed, faults are removed one by one while it
+//! Seeds run in parallel through `Trial::play`. To shrink a plan, faults are removed one by one while it
 //! still fails. The seed is then run once more to record its trace.
 //!
 //! Invariant: the result does not depend on the number of parallel jobs. A panic in a node is treated like any other
 //! failure.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -43,6 +45,8 @@ pub struct Range {
     pub seeds: u64,
     /// The number of seeds that run in parallel.
     pub jobs: usize,
+    /// Whether the seeds after a failure still run.
+    pub keeps_going: bool,
 }
 
 /// A seed that failed.
@@ -61,49 +65,47 @@ pub struct Failure {
 }
 
 /// The result of running a range of seeds.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Summary {
-    /// The number of seeds up to and including the first failure, or all seeds if none failed.
+    /// The number of seeds up to and including the last one that had to run.
     pub played: u64,
     /// The total number of events in all runs.
     pub events: u64,
     /// The sum of the fingerprints of all runs.
     pub fingerprint: u64,
-    /// The first failure.
-    pub failure: Option<Failure>,
+    /// The seeds among those that have failed, each with its violation.
+    pub failures: BTreeMap<u64, String>,
 }
 
-/// Runs seeds until one fails or the range is exhausted.
+/// Runs a range of seeds.
 pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
     let next = AtomicU64::new(range.first);
-    let lowest = AtomicU64::new(u64::MAX);
-    let (events, fingerprint) = (AtomicU64::new(0), AtomicU64::new(0));
-    let end = range.first + range.seeds;
+    let end = AtomicU64::new(range.first + range.seeds);
+    let summary = Mutex::new(Summary::default());
+    let work = || loop {
+        let seed = next.fetch_add(1, Ordering::Relaxed);
+        if seed >= end.load(Ordering::Relaxed) {
+            return;
+        }
+        let Outcome { result, trace } = play(trial, seed, trial.plan(seed), Detail::Nothing);
+        if result.is_err() && !range.keeps_going {
+            end.fetch_min(seed + 1, Ordering::Relaxed);
+        }
+        let summary = &mut *summary.lock().expect("adding cannot panic");
+        summary.events += trace.events();
+        summary.fingerprint = summary.fingerprint.wrapping_add(trace.fingerprint());
+        summary.failures.extend(result.err().map(|message| (seed, message)));
+    };
     thread::scope(|scope| {
         for _ in 0..range.jobs.max(1) {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end || seed > lowest.load(Ordering::Relaxed) {
-                        return;
-                    }
-                    let Outcome { result, trace } = play(trial, seed, trial.plan(seed), Detail::Nothing);
-                    events.fetch_add(trace.events(), Ordering::Relaxed);
-                    fingerprint.fetch_add(trace.fingerprint(), Ordering::Relaxed);
-                    if result.is_err() {
-                        lowest.fetch_min(seed, Ordering::Relaxed);
-                    }
-                }
-            });
+            scope.spawn(work);
         }
     });
-    let failed = Some(lowest.into_inner()).filter(|&seed| seed != u64::MAX);
-    Summary {
-        played: failed.map_or(range.seeds, |seed| seed - range.first + 1),
-        events: events.into_inner(),
-        fingerprint: fingerprint.into_inner(),
-        failure: failed.map(|seed| shrink(trial, seed)),
-    }
+    let end = end.into_inner();
+    let mut summary = summary.into_inner().expect("adding cannot panic");
+    summary.played = end - range.first;
+    summary.failures.retain(|seed, _| *seed < end);
+    summary
 }
 
 /// Runs `seeds` on this thread.
@@ -130,17 +132,19 @@ pub fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> O
     })
 }
 
-/// Removes as many faults as possible while the seed still fails, even if the failure changes.
-fn shrink(trial: &impl Trial, seed: u64) -> Failure {
+/// Removes as many faults as possible while a failed seed still fails the same check.
+pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     let mut plan = trial.plan(seed);
     let planned = plan.faults.len();
+    let failed_check = |plan| Some(check_of(&play(trial, seed, plan, Detail::Nothing).result.err()?).to_owned());
+    let check = failed_check(plan.clone());
     let mut plays = 0;
     let mut index = plan.faults.len();
     while index > 0 && plays < SHRINK_PLAYS_MAX {
         index -= 1;
         plays += 1;
         let smaller = plan.without(index);
-        if play(trial, seed, smaller.clone(), Detail::Nothing).result.is_err() {
+        if failed_check(smaller.clone()) == check {
             plan = smaller;
             // Faults that were needed before may be removable now, so start over.
             index = plan.faults.len();
@@ -149,4 +153,9 @@ fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     let Outcome { result, trace } = play(trial, seed, plan.clone(), Detail::Messages);
     let message = result.expect_err("a run is deterministic, so it fails again");
     Failure { seed, message, dropped: planned - plan.faults.len(), plan, trace }
+}
+
+/// Returns the name of the check with which a message starts.
+fn check_of(message: &str) -> &str {
+    message.split(':').next().unwrap_or_default()
 }

@@ -2,13 +2,14 @@
 //!
 //! `dial` sends a `Syn`. If the target listens, it gets `Accepted`, and the dialer gets `Opened` when the `SynAck`
 //! arrives. Otherwise the connection is refused or times out. `send` queues bytes, and each `Pump` event delivers one
-//! piece, split at an arbitrary point. When one side closes, the other side gets `Closed`, unless the link is cut.
+//! piece, split at an arbitrary point. When one side closes or shuts down, the other side gets `Closed`, unless the link is
+//! cut. After an orderly end, that side can still send until it closes too.
 //!
 //! `on_event` and the nodes' calls update the connections. The resulting future events and immediate notices accumulate
 //! in `outcome`, where the world collects them.
 //!
-//! Invariant: the bytes received are a prefix of the bytes sent. A side is notified of the end once, and receives
-//! nothing afterwards. A cut link stalls a flow without losing data; data is lost only together with the connection.
+//! Invariant: the bytes received are a prefix of the bytes sent. A side receives no bytes after the end.
+//! A cut link stalls a flow without losing data; data is lost only together with the connection.
 //!
 //! Adaptive windows and individual packets are not modelled. A piece is whatever arrives at one time.
 
@@ -31,7 +32,7 @@ pub struct StreamId(pub u64);
 /// Why a connection ended, as one side sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CloseCause {
-    /// The peer closed the connection after sending all its data.
+    /// The peer has sent all its data. It may still read.
     Eof,
     /// The peer or a middlebox reset the connection.
     Reset,
@@ -112,7 +113,7 @@ pub enum StreamNotice {
     Bytes(Vec<u8>),
     /// All sent data has arrived, after the backlog had filled the window.
     Drained,
-    /// The connection has ended. No further notices follow.
+    /// The connection has ended. Only [`CloseCause::Eof`] can be followed by another notice.
     Closed(CloseCause),
 }
 
@@ -138,9 +139,6 @@ pub struct Streams {
     hosts: Vec<Host>,
     random: Random,
     outcome: Outcome,
-    /// Whether a closed side discards what it receives until its own data has arrived, as a half-closed socket does. Otherwise
-    /// its reset can destroy that data.
-    pub has_half_close: bool,
 }
 
 /// The effects of stream operations, for the world to apply.
@@ -174,14 +172,7 @@ impl Streams {
     /// Creates the state for `nodes` machines, without any connections.
     pub fn new(nodes: usize, random: Random) -> Self {
         let hosts = vec![Host::default(); nodes];
-        Self {
-            conns: Vec::new(),
-            live: BTreeSet::new(),
-            hosts,
-            random,
-            outcome: Outcome::default(),
-            has_half_close: false,
-        }
+        Self { conns: Vec::new(), live: BTreeSet::new(), hosts, random, outcome: Outcome::default() }
     }
 
     /// Returns the state of a machine.
@@ -239,16 +230,23 @@ impl Streams {
         }
     }
 
-    /// Closes this side after the data already sent. Data that arrives later is not read.
-    pub fn close(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
+    /// Ends this side's direction after the data already sent.
+    pub fn shut_down(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
         let entry = &mut self.conns[conn.0 as usize];
         let Some(side) = entry.open_side_of(node) else { return };
-        entry.ends[side as usize].is_open = false;
-        entry.is_dialing &= side != Side::Dialer;
         let latency = network.latency(node, entry.ends[side.other() as usize].node);
         if let Some(at) = entry.flows[side as usize].push_end(now + latency) {
             self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
         }
+    }
+
+    /// Closes this side after the data already sent. Data that arrives later is not read, and causes a reset.
+    pub fn close(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
+        self.shut_down(network, now, node, conn);
+        let entry = &mut self.conns[conn.0 as usize];
+        let Some(side) = entry.open_side_of(node) else { return };
+        entry.ends[side as usize].is_open = false;
+        entry.is_dialing &= side != Side::Dialer;
         self.tidy(conn);
     }
 
@@ -420,9 +418,10 @@ impl Streams {
         }
         if !target.is_open || host.process != Some(target.process) {
             flow.clear();
-            if !self.has_half_close || entry.flows[side.other() as usize].is_empty() {
+            if entry.ends[side as usize].is_open {
                 self.reset_other(network, conn, side.other());
             }
+            self.tidy(conn);
             return;
         }
         let (bytes, is_end) = flow.take(now, is_back_cut, &mut self.random);
@@ -438,7 +437,7 @@ impl Streams {
             self.outcome.notices.push((from, conn, StreamNotice::Drained));
         }
         if is_end {
-            self.end(conn, side.other(), CloseCause::Eof);
+            self.outcome.notices.push((to, conn, StreamNotice::Closed(CloseCause::Eof)));
         }
     }
 

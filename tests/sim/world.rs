@@ -13,6 +13,7 @@ mod inject;
 mod script;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -31,6 +32,7 @@ use crate::trace::{Detail, Trace};
 
 pub use context::Context;
 use context::Output;
+pub use traffic::Traffic;
 
 /// A program that runs on a simulated machine, such as a server or a client.
 pub trait Node: Sized {
@@ -50,6 +52,11 @@ pub trait Node: Sized {
     /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The process
     /// may be paused, so it must act only on a later event. A new process is told of the faults that have begun.
     fn on_fault(&mut self, _fault: &Fault, _begins: bool, _context: &mut Context<'_, Self>) {}
+
+    /// Returns whether the checker gets this node's [`Traffic`].
+    fn is_observed(&self) -> bool {
+        false
+    }
 }
 
 /// An event that is delivered to a node.
@@ -93,7 +100,7 @@ pub enum Event<M> {
         /// The connection.
         conn: StreamId,
     },
-    /// A connection has ended, or could not be established.
+    /// A connection has ended, or could not be established. After [`CloseCause::Eof`], the node can still send, and must close it.
     Closed {
         /// The connection.
         conn: StreamId,
@@ -111,6 +118,14 @@ pub trait Checker<N: Node> {
     /// # Errors
     /// If the report reveals a violation.
     fn on_report(&mut self, at: Micros, node: NodeId, report: N::Report) -> Result<(), String>;
+
+    /// Handles the traffic on a connection of an observed node.
+    ///
+    /// # Errors
+    /// If it reveals a violation.
+    fn on_traffic(&mut self, _at: Micros, _node: NodeId, _conn: StreamId, _traffic: Traffic) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Called when a node crashes. `how` determines what it loses besides its memory.
     fn on_crash(&mut self, _at: Micros, _node: NodeId, _how: Crash) {}
@@ -146,7 +161,7 @@ enum ScheduledEvent<M> {
     Timer { node: NodeId, process: u32, token: u64 },
     Datagram { from: NodeId, to: NodeId, message: M },
     Stream(StreamEvent),
-    Disk { node: NodeId, process: u32, op_id: u64 },
+    Disk { node: NodeId, op_id: u64 },
     FaultBegins(usize),
     FaultEnds(usize),
 }
@@ -200,6 +215,7 @@ pub struct World<N: Node> {
 /// An input for the checker.
 enum CheckerInput<N: Node> {
     Report(N::Report),
+    Traffic(StreamId, Traffic),
     Crash(Crash),
 }
 
@@ -278,6 +294,7 @@ impl<N: Node> World<N> {
         while let Some((node, input)) = self.reports.pop_front() {
             match input {
                 CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
+                CheckerInput::Traffic(conn, traffic) => checker.on_traffic(self.schedule.now(), node, conn, traffic)?,
                 CheckerInput::Crash(how) => checker.on_crash(self.schedule.now(), node, how),
             }
         }
@@ -319,9 +336,8 @@ impl<N: Node> World<N> {
                 }
             }
             ScheduledEvent::Stream(event) => self.streams.on_event(&mut self.network, self.schedule.now(), event),
-            ScheduledEvent::Disk { node, process, op_id } => {
-                if self.machines[node].process == process {
-                    self.machines[node].disk.finish(op_id);
+            ScheduledEvent::Disk { node, op_id } => {
+                if self.machines[node].disk.finish(op_id) {
                     self.deliver(node, Event::Disk);
                 }
             }
@@ -374,9 +390,18 @@ impl<N: Node> World<N> {
         let now = self.schedule.now();
         self.trace.mark(now, &(node, &event));
         self.trace.note(Detail::Messages, now, Some(node), || describe(&event));
+        if self.is_observed(node)
+            && let Some((conn, traffic)) = Traffic::of_event(&event)
+        {
+            self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
+        }
         self.in_context(node, |process, _, context| {
             process.as_mut().expect("events are only delivered to running nodes").on_event(event, context);
         });
+    }
+
+    fn is_observed(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(N::is_observed)
     }
 
     /// Runs one turn of a node and applies its outputs.
@@ -392,6 +417,7 @@ impl<N: Node> World<N> {
             random: &mut slot.random,
             disk: &slot.disk,
             streams: &self.streams,
+            subnets: self.network.subnets(),
             outputs: &mut self.outputs,
             remedy: &mut slot.remedy,
             wants_notes: self.trace.wants(Detail::Notes),
@@ -433,14 +459,16 @@ impl<N: Node> World<N> {
             crash = Some(fault);
         }
         let mut exits = false;
+        let is_observed = self.is_observed(node);
         for output in outputs.drain(..) {
+            if is_observed && let Some((conn, traffic)) = Traffic::of_output(&output) {
+                self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
+            }
             exits |= self.carry_out_one(node, output);
         }
         self.outputs = outputs;
-        let slot = &mut self.machines[node];
-        if let Some((op_id, delay)) = slot.disk.take_begun() {
-            self.schedule.after(delay, ScheduledEvent::Disk { node, process: slot.process, op_id });
-        }
+        self.schedule_disk_operations(node);
+        let slot = &self.machines[node];
         if let Some((fault, _)) = slot.at_operation.filter(|(_, operation)| slot.disk.operations() >= *operation) {
             crash = Some(fault);
         }
@@ -451,6 +479,12 @@ impl<N: Node> World<N> {
             // A supervisor restarts the process.
             let pause = 500 * MILLI + self.random.bits() % SECOND;
             self.schedule.after(pause, ScheduledEvent::Boot(node));
+        }
+    }
+
+    fn schedule_disk_operations(&mut self, node: NodeId) {
+        for (op_id, latency) in self.machines[node].disk.take_begun() {
+            self.schedule.after(latency, ScheduledEvent::Disk { node, op_id });
         }
     }
 
@@ -481,6 +515,7 @@ impl<N: Node> World<N> {
                 assert_eq!(dialed, conn, "connections are numbered in the order of dialing");
             }
             Output::Send { conn, bytes } => self.streams.send(&mut self.network, now, node, conn, bytes),
+            Output::ShutDown { conn } => self.streams.shut_down(&mut self.network, now, node, conn),
             Output::Close { conn } => self.streams.close(&mut self.network, now, node, conn),
             Output::Abort { conn } => self.streams.abort(&mut self.network, node, conn),
             Output::Report(report) => {

@@ -266,7 +266,6 @@ fn shell_scripts_pass_shellcheck() {
         "tests/apt-get",
         "tests/rustc",
         "tests/sim/coverage",
-        "tests/sim/sweep",
         "tests/large-host",
         "tests/large-host-guest",
         ".ci/run",

@@ -1,156 +1,309 @@
-//! Checks that all members apply the same transactions in the same order, and that every acknowledged write is among
-//! them.
+//! The transactions that leaders have proposed, each with the model's state after it, and those that are committed.
 //!
-//! The first member to apply a transaction defines its content and its predecessor. All other members must agree.
+//! Each proposal names its predecessor, so the proposals form a tree. Its branches are the proposals that were never committed.
+//!
+//! Invariant: the committed transactions are one path from the root of that tree, and every member applies them in order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use super::{Change, Session, Txn, WriteId, Xid, Zxid};
+use super::event::{Change, Position, Txn};
+use super::housekeeping;
+use super::members::MemberList;
+use super::rules::Rules;
+use crate::model::acl::Acl;
+use crate::model::state::{Edit, EventKind, State, Trigger};
+use crate::model::{CONFIG, Zxid};
 use crate::network::NodeId;
+use crate::schedule::Micros;
 
-/// The committed transactions, and how far each member has applied them.
-#[derive(Debug, Default)]
+/// What the server may count less than the model, because the model ignores the changing length of a quota's usage.
+const DATA_LIMIT_SLACK_BYTES: u64 = 32;
+
+/// The history of an ensemble.
+#[derive(Debug)]
 pub struct History {
-    txns: BTreeMap<Zxid, Txn>,
-    /// The last transaction of each member. There is no entry until a member has reported its starting point.
-    last: BTreeMap<NodeId, Zxid>,
-    /// The last write of each session, to check the session's order.
-    writes: BTreeMap<Session, (Xid, Zxid)>,
+    /// The entry with the zxid 0 has the empty state.
+    entries: BTreeMap<Zxid, Entry>,
+    /// In ascending order, starting with 0.
+    committed: Vec<Zxid>,
+    /// The last transaction that each running member has applied.
+    applied: BTreeMap<NodeId, Zxid>,
 }
 
+/// A proposed transaction.
+#[derive(Debug, Default)]
+pub struct Entry {
+    /// The transaction.
+    pub txn: Rc<Txn>,
+    /// Its predecessor.
+    pub prev: Zxid,
+    /// Who has proposed it, and when.
+    pub proposal: Proposal,
+    /// The state after it.
+    pub state: State,
+    /// Its events, in order.
+    pub triggers: Vec<Trigger>,
+    /// The last change of the members up to here.
+    pub members: Option<Rc<MemberChange>>,
+    /// The digest of the tree after it.
+    digest: u64,
+}
+
+/// The circumstances of a proposal.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Proposal {
+    /// The leader.
+    pub leader: NodeId,
+    /// The time.
+    pub at: Micros,
+    /// When the leader began to serve.
+    pub term_began: Micros,
+    /// A transaction that the leader had applied.
+    pub applied: Zxid,
+}
+
+/// A transaction that changes the members.
+#[derive(Debug)]
+pub struct MemberChange {
+    /// Its zxid, which is the version of its list.
+    pub zxid: Zxid,
+    /// The new list.
+    pub list: Rc<MemberList>,
+    /// The change before it.
+    pub previous: Option<Rc<MemberChange>>,
+}
+
+/// Returns the epoch of a zxid.
+pub fn epoch_of(zxid: Zxid) -> u32 {
+    (zxid >> 32) as u32
+}
+
+impl Default for History {
+    fn default() -> History {
+        History { entries: BTreeMap::from([(0, Entry::default())]), committed: vec![0], applied: BTreeMap::new() }
+    }
+}
+
+/// Queries.
 impl History {
-    /// Records that a member applied a transaction.
-    ///
-    /// # Errors
-    /// If it differs from another member's, if a transaction was skipped, or if a session's writes are out of order.
-    pub fn applied(&mut self, member: NodeId, txn: Txn) -> Result<(), String> {
-        let zxid = txn.zxid;
-        self.committed(member, txn)?;
-        if let Some(last) = self.last.insert(member, zxid) {
-            if zxid <= last {
-                return Err(format!("identical history: n{member} applied {zxid:#x} after {last:#x}"));
-            }
-            if let Some((skipped, _)) = self.txns.range(last + 1..zxid).next() {
-                return Err(format!("identical history: n{member} applied {zxid:#x} but skipped {skipped:#x}"));
-            }
-        }
-        Ok(())
+    /// Returns a transaction, if a leader has proposed it.
+    pub fn get(&self, zxid: Zxid) -> Option<&Entry> {
+        self.entries.get(&zxid)
     }
 
-    /// Returns whether the history contains `zxid`.
-    pub fn has(&self, zxid: Zxid) -> bool {
-        self.txns.contains_key(&zxid)
+    /// Returns a transaction that a leader has proposed.
+    pub fn entry(&self, zxid: Zxid) -> &Entry {
+        &self.entries[&zxid]
     }
 
-    /// Returns the last zxid that is at most `zxid`, or 0 if there is none.
+    /// Returns the last committed zxid.
+    pub fn last(&self) -> Zxid {
+        *self.committed.last().expect("the empty state is committed")
+    }
+
+    /// Returns the last committed zxid that is at most `zxid`.
     pub fn last_upto(&self, zxid: Zxid) -> Zxid {
-        self.txns.range(..=zxid).next_back().map_or(0, |(last, _)| *last)
+        self.committed[self.committed.partition_point(|committed| *committed <= zxid) - 1]
     }
 
-    /// Returns the transaction with this zxid.
-    pub fn at(&self, zxid: Zxid) -> Option<&Txn> {
-        self.txns.get(&zxid)
+    /// Returns whether a transaction is committed.
+    pub fn is_committed(&self, zxid: Zxid) -> bool {
+        self.committed.binary_search(&zxid).is_ok()
     }
 
-    /// Records that a member knows a transaction to be committed.
+    /// Returns the committed transactions after `after` and up to `upto`, in order.
+    pub fn between(&self, after: Zxid, upto: Zxid) -> impl DoubleEndedIterator<Item = &Entry> {
+        let end_of = |zxid| self.committed.partition_point(|committed| *committed <= zxid);
+        self.committed[end_of(after)..end_of(upto.max(after))].iter().map(|zxid| self.entry(*zxid))
+    }
+
+    /// Returns the events of those transactions.
+    pub fn triggers(&self, after: Zxid, upto: Zxid) -> impl Iterator<Item = &Trigger> {
+        self.between(after, upto).flat_map(|entry| &entry.triggers)
+    }
+
+    /// Returns a transaction and its predecessors, latest first. The last one is the empty state.
+    pub fn lineage(&self, zxid: Zxid) -> impl Iterator<Item = &Entry> {
+        std::iter::successors(self.get(zxid), |entry| (entry.zxid() != 0).then(|| self.entry(entry.prev)))
+    }
+
+    /// Returns whether the history that ends with `tip` includes `zxid`.
+    pub fn includes(&self, tip: Zxid, zxid: Zxid) -> bool {
+        // A log that a restore has begun may end at a zxid that is no transaction.
+        let (tip, _) = self.entries.range(..=tip).next_back().expect("no zxid is below the first");
+        let mut tips = self.lineage(*tip).map(Entry::zxid);
+        tips.find(|tip| epoch_of(*tip) <= epoch_of(zxid))
+            .is_some_and(|tip| epoch_of(tip) == epoch_of(zxid) && tip >= zxid)
+    }
+
+    /// Returns the last transaction that a member has applied, or 0 if it is down.
+    pub fn applied_by(&self, member: NodeId) -> Zxid {
+        self.applied.get(&member).copied().unwrap_or(0)
+    }
+}
+
+/// Changes.
+impl History {
+    /// Adds a proposal.
     ///
     /// # Errors
-    /// If it differs from another member's, if other members skipped it, or if a session's writes are out of order.
-    pub fn committed(&mut self, member: NodeId, txn: Txn) -> Result<(), String> {
-        let zxid = txn.zxid;
-        if let Some(known) = self.txns.get(&zxid) {
-            if *known != txn {
+    /// If its zxid is taken, or if the model cannot apply it.
+    pub fn propose(&mut self, txn: Rc<Txn>, prev: Zxid, proposal: Proposal, rules: &Rules) -> Result<(), String> {
+        let (zxid, leader) = (txn.stamp.zxid, proposal.leader);
+        if let Some(known) = self.get(zxid) {
+            return Err(format!(
+                "identical history: n{leader} proposes {txn:x?}, but that zxid belongs to {:x?}",
+                known.txn
+            ));
+        }
+        let before = self.get(prev).ok_or_else(|| format!("identical history: no leader has proposed {prev:#x}"))?;
+        let mut entry = Entry {
+            digest: txn.digest.unwrap_or(before.digest),
+            txn,
+            prev,
+            proposal,
+            state: before.state.clone(),
+            triggers: Vec::new(),
+            members: before.members.clone(),
+        };
+        entry.apply(rules).map_err(|problem| format!("{problem}, in {:x?}", entry.txn))?;
+        self.entries.insert(zxid, entry);
+        Ok(())
+    }
+
+    /// Checks a transaction that a member applies.
+    ///
+    /// # Errors
+    /// If it is not the one that the leader has proposed, or does not follow the member's last one.
+    pub fn check_applied(&mut self, member: NodeId, position: Position, payload: u64) -> Result<(), String> {
+        let before = self.applied_by(member);
+        self.on_loaded(member, position)?;
+        let Entry { txn, prev, .. } = self.entry(position.zxid);
+        if txn.payload != payload {
+            return Err(format!("identical history: n{member} applies another transaction than {txn:x?}"));
+        }
+        if *prev != before {
+            let zxid = position.zxid;
+            return Err(format!(
+                "identical history: n{member} applies {zxid:#x} after {before:#x} instead of {prev:#x}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Records the state of a member's tree.
+    ///
+    /// # Errors
+    /// If no leader has proposed that state.
+    pub fn on_loaded(&mut self, member: NodeId, Position { zxid, digest }: Position) -> Result<(), String> {
+        self.applied.insert(member, zxid);
+        match self.entries.get_mut(&zxid) {
+            Some(empty) if zxid == 0 => empty.digest = digest,
+            Some(entry) if entry.digest == digest => {}
+            Some(entry) => {
+                let expected = entry.digest;
                 return Err(format!(
-                    "identical history: n{member} applied {txn:x?}, but another member applied {known:x?}"
+                    "identical history: n{member} has the digest {digest:x} at {zxid:#x}, not {expected:x}"
                 ));
             }
-        } else if let Some((newest, _)) = self.txns.last_key_value().filter(|(newest, _)| **newest > zxid) {
-            return Err(format!(
-                "identical history: n{member} applied {zxid:#x}, which others skipped before applying {newest:#x}"
-            ));
-        } else {
-            self.check_order(&txn)?;
-            self.txns.insert(zxid, txn);
+            None => return Err(format!("identical history: n{member} has {zxid:#x}, which no leader has proposed")),
         }
         Ok(())
     }
 
-    fn check_order(&mut self, txn: &Txn) -> Result<(), String> {
-        let Some(WriteId { session, xid }) = txn.write else { return Ok(()) };
-        if self.is_repeated_close(txn) {
-            return Ok(());
+    /// Records that a member has lost its tree.
+    pub fn on_crash(&mut self, member: NodeId) {
+        self.applied.remove(&member);
+    }
+
+    /// Commits `zxid` and its predecessors. Returns those that were not known to be committed, in order.
+    ///
+    /// # Errors
+    /// If they do not continue the committed history.
+    pub fn commit(&mut self, member: NodeId, zxid: Zxid) -> Result<Vec<Zxid>, String> {
+        let mut new: Vec<Zxid> =
+            self.lineage(zxid).map(Entry::zxid).take_while(|zxid| !self.is_committed(*zxid)).collect();
+        new.reverse();
+        if let Some(first) = new.first().filter(|first| self.entry(**first).prev != self.last()) {
+            let last = self.last();
+            return Err(format!("identical history: n{member} commits {first:#x}, which does not follow {last:#x}"));
         }
-        if let Some((last, at)) = self.writes.insert(session, (xid, txn.zxid))
-            && xid <= last
-        {
-            let zxid = txn.zxid;
-            return Err(format!(
-                "session order: session {session:#x} has xid {xid} at {zxid:#x} after xid {last} at {at:#x}"
-            ));
+        self.committed.extend(&new);
+        Ok(new)
+    }
+
+    /// Drops the proposals after `last`, whose zxids a standalone server will use again.
+    ///
+    /// # Errors
+    /// If one of them is committed.
+    pub fn forget_after(&mut self, last: Zxid) -> Result<(), String> {
+        if last < self.last() {
+            return Err(format!("lost write: the server restarted at {last:#x}, but had committed {:#x}", self.last()));
         }
+        self.entries.split_off(&(last + 1));
         Ok(())
     }
 
-    /// Returns whether a transaction closes a session that has ended. A leader logs that, as ZooKeeper does, and it has no
-    /// effect. The request may be a late one of an earlier connection.
-    fn is_repeated_close(&self, txn: &Txn) -> bool {
-        matches!(txn.change, Change::SessionEnds(_))
-            && self.txns.range(..txn.zxid).any(|(_, earlier)| earlier.change == txn.change)
+    /// Takes back the commits that the history up to `last` does not include.
+    pub fn rewind(&mut self, last: Zxid) {
+        let kept = self.lineage(last).map(Entry::zxid).find(|zxid| self.is_committed(*zxid)).unwrap_or(0);
+        self.committed.retain(|zxid| *zxid <= kept);
     }
 
-    /// Returns the transactions that carry out a client's write.
-    pub fn writes(&self) -> impl Iterator<Item = (WriteId, &Txn)> {
-        self.txns().filter(|txn| !self.is_repeated_close(txn)).filter_map(|txn| Some((txn.write?, txn)))
+    /// Drops all transactions.
+    pub fn clear(&mut self) {
+        self.entries.split_off(&1);
+        self.committed.truncate(1);
+    }
+}
+
+impl Entry {
+    /// Returns the zxid of the transaction.
+    pub fn zxid(&self) -> Zxid {
+        self.txn.stamp.zxid
     }
 
-    /// Records that a member installed a complete state.
-    ///
-    /// # Errors
-    /// If the state differs from the one that other members have at that zxid.
-    pub fn installed(&mut self, member: NodeId, zxid: Zxid, tree: u64) -> Result<(), String> {
-        self.last.insert(member, zxid);
-        match self.txns.get(&zxid).filter(|txn| txn.tree != tree) {
-            Some(txn) => Err(format!(
-                "identical history: n{member} installed tree {tree:x} at {zxid:#x}, but others have {:x}",
-                txn.tree
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Records that a member restarted and will replay what is on its disk.
-    pub fn restarted(&mut self, member: NodeId) {
-        self.last.remove(&member);
-    }
-
-    /// Removes the transactions after `kept`.
-    pub fn truncate(&mut self, kept: Zxid) {
-        self.txns.retain(|zxid, _| *zxid <= kept);
-        self.writes = self.txns().filter_map(|txn| txn.write.map(|it| (it.session, (it.xid, txn.zxid)))).collect();
-    }
-
-    /// Returns all transactions in order.
-    pub fn txns(&self) -> impl Iterator<Item = &Txn> {
-        self.txns.values()
-    }
-
-    /// Checks the acknowledged writes against the final history.
-    ///
-    /// # Errors
-    /// If an acknowledged write is not at its zxid, or if any write was applied twice.
-    pub fn finish(&self, acknowledged: impl Iterator<Item = (WriteId, Zxid)>) -> Result<(), String> {
-        let mut seen = BTreeSet::new();
-        if let Some((_, twice)) = self.writes().find(|(write, _)| !seen.insert(*write)) {
-            return Err(format!("a write was applied twice, again as {twice:x?}"));
-        }
-        for (write, zxid) in acknowledged {
-            if self.txns.get(&zxid).is_none_or(|txn| txn.write != Some(write)) {
-                return Err(format!(
-                    "lost write: {write:x?} was acknowledged at {zxid:#x}, but the history has {:x?} there",
-                    self.txns.get(&zxid)
-                ));
+    /// Turns the state before the transaction into the one after it.
+    fn apply(&mut self, rules: &Rules) -> Result<(), String> {
+        let txn = Rc::clone(&self.txn);
+        let stamp = txn.stamp;
+        match &txn.change {
+            Change::Nothing => {}
+            Change::Edits(edits) => self.apply_write(edits, rules)?,
+            Change::Reap(path) => {
+                housekeeping::check_due(self.state.get(path), stamp.time, rules)?;
+                self.edit(&Edit::Delete { path: path.clone() })?;
+            }
+            Change::OpenSession { timeout_ms } => self.state.open_session(stamp.session, *timeout_ms),
+            Change::CloseSession { .. } => self.state.close_session(stamp, &mut self.triggers),
+            Change::Members(list) => {
+                let previous = self.members.take();
+                self.members = Some(Rc::new(MemberChange { zxid: stamp.zxid, list: Rc::clone(list), previous }));
+                let kind = EventKind::DataChanged;
+                self.triggers.push(Trigger { zxid: stamp.zxid, kind, path: CONFIG.into(), acl: Acl::open() });
             }
         }
         Ok(())
+    }
+
+    fn apply_write(&mut self, edits: &[Edit], rules: &Rules) -> Result<(), String> {
+        if self.state.session(self.txn.stamp.session).is_none() && !rules.service.has_local_sessions {
+            return Err("sessions: a session writes although it is not open".to_owned());
+        }
+        let before = self.state.memory();
+        edits.iter().try_for_each(|edit| self.edit(edit))?;
+        let after = self.state.memory();
+        let Some(limit_bytes) = rules.service.limits.data_bytes else { return Ok(()) };
+        let allowed_bytes = after.allowed_bytes(before, limit_bytes);
+        if after.bytes > before.bytes.max(allowed_bytes + DATA_LIMIT_SLACK_BYTES) {
+            return Err(format!("data limit: a write grows the data to {} bytes, of {allowed_bytes}", after.bytes));
+        }
+        Ok(())
+    }
+
+    fn edit(&mut self, edit: &Edit) -> Result<(), String> {
+        let applied = self.state.apply(edit, self.txn.stamp, &mut self.triggers);
+        applied.map_err(|problem| format!("effects: {problem} at {}", edit.path()))
     }
 }

@@ -1,35 +1,23 @@
-//! Checks that a member's promises and acknowledgements survive its crashes.
+//! Checks the durability rules of `src/zab/DESIGN.md` for each member: what it tells its leader is on its disk at that moment,
+//! and it still has that after a crash.
 //!
-//! Data loss always starts with a member forgetting something, long before a client could miss a transaction. Checking
-//! this directly finds a bug with a single badly timed crash. The messages that a member sends on the quorum port and
-//! its requests to the disk are compared with what it recovers at its next start.
+//! Data loss always starts with a member forgetting something, long before a client could miss a transaction. The messages on the
+//! quorum port are therefore compared with the [files](crate::files), and with what the member recovers at its next start.
 //!
 //! Invariants:
 //!
 //! - The promised epoch and the adopted epoch never decrease.
-//! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated
-//!   it.
+//! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated it.
 //! - A member keeps every transaction that it acknowledged and that is committed. A leader may truncate one that was
 //!   uncommitted when the member connected, even if it commits it with other members in the meantime.
 
 use std::collections::BTreeMap;
 
-use super::Zxid;
-use super::history::History;
+use super::event::{Adoption, Promise};
+use super::history::{History, epoch_of};
+use crate::files::{OnDisk, Stored};
+use crate::model::Zxid;
 use crate::network::NodeId;
-
-/// The state that a member recovers from disk at startup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct DurableState {
-    /// The last epoch that the member promised to a leader.
-    pub accepted: u32,
-    /// The last epoch whose initial history the member adopted.
-    pub current: u32,
-    /// The last transaction.
-    pub zxid: Zxid,
-    /// The number of times that the member's state was replaced by a leader's snapshot.
-    pub states: u64,
-}
 
 /// The promises of all members.
 #[derive(Debug, Default)]
@@ -41,117 +29,197 @@ pub struct Promises {
 
 #[derive(Debug, Default)]
 struct MemberPromises {
+    disk: OnDisk,
     promised: u32,
-    taken: u32,
+    adopted: u32,
     /// The member has acknowledged everything up to this zxid.
     acknowledged: Zxid,
     /// The part of that which was committed when the member connected to its leader. It must never be truncated.
     kept: Zxid,
+    /// What the member had when it began to adopt the epoch of its current leader.
+    synchronized: Option<Zxid>,
     /// The truncation points, each with the epoch of the leader that requested it.
     cuts: Vec<(u32, Zxid)>,
     /// The number of snapshots that the member was told to adopt.
-    states: u64,
-}
-
-fn epoch_of(zxid: Zxid) -> u32 {
-    (zxid >> 32) as u32
+    generations: u64,
+    /// A logged member list that is not durable yet, and the version of the list that must be stored before it.
+    logged_members: Option<(Zxid, Zxid)>,
 }
 
 impl Promises {
-    /// Records that a member promised to reject leaders of older epochs.
+    /// Returns whether a leader has adopted an epoch.
+    pub fn has_begun(&self, epoch: u32) -> bool {
+        self.beginnings.contains_key(&epoch)
+    }
+
+    /// Forgets the epochs, because a new ensemble uses the same ones again.
+    pub fn forget_epochs(&mut self) {
+        self.beginnings.clear();
+    }
+
+    /// Records a change of a member's durable files.
     ///
     /// # Errors
-    /// If it has already promised a later epoch.
-    pub fn promises(&mut self, member: NodeId, epoch: u32, history: &History) -> Result<(), String> {
-        let word = self.members.entry(member).or_default();
-        if epoch < word.promised {
-            return Err(format!("promises: n{member} accepted epoch {epoch} after promising epoch {}", word.promised));
+    /// If it has stored an epoch before the history that belongs to it, or a member list before the previous one.
+    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk) -> Result<(), String> {
+        let own = self.members.entry(member).or_default();
+        let before = std::mem::replace(&mut own.disk, disk);
+        let Stored { epochs, last } = disk.registered;
+        let is_adoption = epochs.current > before.registered.epochs.current
+            || epochs.generation > before.registered.epochs.generation;
+        let beginning = self.beginnings.get(&epochs.current).copied().unwrap_or(0);
+        if is_adoption && epochs.current == epochs.accepted && last < beginning {
+            let epoch = epochs.current;
+            return Err(format!(
+                "durability: n{member} stores epoch {epoch} with a log up to {last:#x}, not {beginning:#x}"
+            ));
         }
-        (word.promised, word.kept) = (epoch, history.last_upto(word.acknowledged));
+        if disk.durable.epochs.accepted < own.promised {
+            return Err(format!("durability: n{member} has lost its promise of epoch {}", own.promised));
+        }
+        match own.logged_members.take_if(|(zxid, _)| disk.durable.last >= *zxid) {
+            Some((zxid, version)) if disk.members_version < version => Err(format!(
+                "durability: n{member} has logged the member list {zxid:#x} before it has stored {version:#x}"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a member that takes part in an election with the history up to `last`.
+    ///
+    /// # Errors
+    /// If that is not exactly what its disk has.
+    pub fn on_vote(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
+        let durable = self.members.entry(member).or_default().disk.durable.last;
+        if durable != last {
+            return Err(format!("durability: n{member} votes with {last:#x}, but its disk has {durable:#x}"));
+        }
         Ok(())
     }
 
-    /// Records that a member acknowledged everything up to `zxid`. A zxid with counter 0 acknowledges the epoch's
-    /// initial history.
+    /// Records that a member promises to reject the leaders of older epochs.
     ///
     /// # Errors
-    /// If it acknowledges an epoch older than the one it has promised.
-    pub fn acknowledges(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
+    /// If it has promised a later epoch, or if its disk lacks the promise or the history that it reports.
+    pub fn on_promise(&mut self, member: NodeId, promise: Promise, history: &History) -> Result<(), String> {
+        let Promise { epoch, last, .. } = promise;
+        let own = self.members.entry(member).or_default();
+        if epoch < own.promised {
+            return Err(format!("promises: n{member} accepts epoch {epoch} after promising epoch {}", own.promised));
+        }
+        let durable = own.disk.durable;
+        if durable.epochs.accepted < epoch || (last as i64) > durable.last as i64 {
+            return Err(format!(
+                "durability: n{member} promises epoch {epoch} at {last:#x}, but its disk has {durable:x?}"
+            ));
+        }
+        own.promised = epoch;
+        // A deposed leader does not know what its successor has committed.
+        let is_deposed = self.beginnings.last_key_value().is_some_and(|(latest, _)| *latest > epoch);
+        own.kept = if is_deposed { 0 } else { history.last_upto(own.acknowledged) };
+        own.synchronized = None;
+        own.logged_members = None;
+        Ok(())
+    }
+
+    /// Records that a member acknowledges everything up to `zxid`, or the initial history of its epoch if the counter is 0.
+    ///
+    /// # Errors
+    /// If it has promised a later epoch, or if its disk lacks what it acknowledges.
+    pub fn on_acknowledged(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
         let epoch = epoch_of(zxid);
-        let word = self.members.entry(member).or_default();
-        let is_beginning = zxid as u32 == 0;
-        if is_beginning && epoch < word.promised {
-            return Err(format!("promises: n{member} adopted epoch {epoch} after promising epoch {}", word.promised));
+        let own = self.members.entry(member).or_default();
+        let durable = own.disk.durable;
+        let mut upto = zxid;
+        if zxid as u32 == 0 {
+            if epoch < own.promised {
+                return Err(format!("promises: n{member} adopts epoch {epoch} after promising epoch {}", own.promised));
+            }
+            if durable.epochs.current < epoch || durable.last < own.synchronized.unwrap_or(0) {
+                return Err(format!("durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"));
+            }
+            own.adopted = own.adopted.max(epoch);
+            upto = self.beginnings.get(&epoch).copied().unwrap_or(0);
         }
-        let upto = if is_beginning { self.beginnings.get(&epoch).copied().unwrap_or(0) } else { zxid };
-        if is_beginning {
-            word.taken = word.taken.max(epoch);
+        if durable.last < upto {
+            return Err(format!("durability: n{member} acknowledges {upto:#x}, but its disk has {durable:x?}"));
         }
-        word.acknowledged = word.acknowledged.max(upto);
+        own.acknowledged = own.acknowledged.max(upto);
         Ok(())
     }
 
-    /// Records that a member has an epoch's initial history, up to `zxid`, and is persisting that. The leader does so
-    /// first.
-    pub fn adopts_epoch(&mut self, member: NodeId, epoch: u32, zxid: Zxid, is_state_new: bool) {
-        self.beginnings.entry(epoch).or_insert(zxid);
-        self.members.entry(member).or_default().states += u64::from(is_state_new);
+    /// Records that a member has an epoch's initial history, and is storing that. The leader does so first.
+    pub fn on_adoption(&mut self, member: NodeId, adoption: &Adoption) {
+        self.beginnings.entry(adoption.epoch).or_insert(adoption.last);
+        let own = self.members.entry(member).or_default();
+        own.generations += u64::from(adoption.is_state_new);
+        own.synchronized.get_or_insert(adoption.last);
     }
 
-    /// Records that the leader told a member to truncate everything after `zxid`.
+    /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed.
+    pub fn on_logs_members(&mut self, member: NodeId, zxid: Zxid, committed: Zxid, history: &History) {
+        let previous = history.get(zxid).and_then(|entry| entry.members.as_ref()?.previous.as_ref());
+        let version = previous.map_or(0, |previous| previous.zxid.min(committed));
+        self.members.entry(member).or_default().logged_members = Some((zxid, version));
+    }
+
+    /// Records that the leader has told a member to truncate everything after `last`.
     ///
     /// # Errors
     /// If that removes a transaction that was committed when the member connected.
-    pub fn truncates(&mut self, member: NodeId, zxid: Zxid) -> Result<(), String> {
-        let word = self.members.entry(member).or_default();
-        if zxid < word.kept {
-            return Err(format!("promises: n{member} was told to truncate {:#x}, which was committed", word.kept));
+    pub fn on_truncation(&mut self, member: NodeId, last: Zxid) -> Result<(), String> {
+        let own = self.members.entry(member).or_default();
+        if last < own.kept {
+            return Err(format!("promises: n{member} was told to truncate {:#x}, which was committed", own.kept));
         }
-        word.acknowledged = word.acknowledged.min(zxid);
-        word.cuts.push((word.promised, zxid));
+        own.acknowledged = own.acknowledged.min(last);
+        own.cuts.push((own.promised, last));
         Ok(())
     }
 
     /// Records that a member's disk was wiped.
-    pub fn wiped(&mut self, member: NodeId) {
+    pub fn on_wiped(&mut self, member: NodeId) {
         self.members.remove(&member);
     }
 
-    /// Records that a member knows that it has lost its history. Its promises of epochs still hold.
-    pub fn found_damage(&mut self, member: NodeId) {
-        let word = self.members.entry(member).or_default();
-        *word = MemberPromises { promised: word.promised, states: word.states, ..MemberPromises::default() };
-    }
-
-    /// Checks the state that a member recovered at startup.
+    /// Checks the state that a member has recovered at its start.
     ///
     /// # Errors
     /// If the member has lost something that it promised or acknowledged.
-    pub fn recovered(&mut self, member: NodeId, memory: DurableState, history: &History) -> Result<(), String> {
-        let DurableState { accepted, current, zxid, states } = memory;
-        let word = self.members.entry(member).or_default();
+    pub fn on_recovered(&mut self, member: NodeId, recovered: Stored, history: &History) -> Result<(), String> {
+        let Stored { epochs, last } = recovered;
+        let own = self.members.entry(member).or_default();
         let fail = |what: String| Err(format!("promises: n{member} restarted {what}"));
-        if accepted < word.promised {
-            return fail(format!("with accepted epoch {accepted}, but had promised {}", word.promised));
+        if epochs.accepted < own.promised {
+            return fail(format!("with accepted epoch {}, but had promised {}", epochs.accepted, own.promised));
         }
-        if current < word.taken {
-            return fail(format!("in epoch {current}, but had adopted {}", word.taken));
+        if epochs.current < own.adopted {
+            return fail(format!("in epoch {}, but had adopted {}", epochs.current, own.adopted));
         }
-        let committed = history.last_upto(word.acknowledged);
-        if zxid < committed {
-            return fail(format!("at {zxid:#x}, but had acknowledged {committed:#x}, which is committed"));
+        let committed = history.last_upto(own.acknowledged);
+        if last < committed {
+            return fail(format!("at {last:#x}, but had acknowledged {committed:#x}, which is committed"));
         }
-        let cut = word.cuts.iter().filter(|(by, _)| *by > current).map(|(_, zxid)| *zxid).min();
-        let beginning = self.beginnings.get(&current).copied().unwrap_or(0).min(cut.unwrap_or(Zxid::MAX));
-        if zxid < beginning {
-            return fail(format!("at {zxid:#x} in epoch {current}, whose initial history ends at {beginning:#x}"));
+        let cut = own.cuts.iter().filter(|(by, _)| *by > epochs.current).map(|(_, zxid)| *zxid).min();
+        let beginning = self.beginnings.get(&epochs.current).copied().unwrap_or(0).min(cut.unwrap_or(Zxid::MAX));
+        if last < beginning {
+            return fail(format!(
+                "at {last:#x} in epoch {}, whose initial history ends at {beginning:#x}",
+                epochs.current
+            ));
         }
-        if states > word.states {
+        if epochs.generation > own.generations {
             return fail("with a leader's snapshot that it was not told to adopt".to_owned());
         }
-        (word.promised, word.taken, word.states) = (accepted, current, states);
+        if last < own.disk.durable.last {
+            return fail(format!("at {last:#x}, but its disk has {:#x}", own.disk.durable.last));
+        }
+        own.promised = epochs.accepted;
+        own.adopted = epochs.current;
+        own.generations = epochs.generation;
+        own.logged_members = None;
         // The member votes with everything that it recovered, so it must keep that too.
-        word.acknowledged = word.acknowledged.max(zxid);
+        own.acknowledged = own.acknowledged.max(last);
         Ok(())
     }
 }

@@ -1,32 +1,29 @@
-//! A simulated client. It pipelines random requests on one session, keeps the session when it reconnects to another
-//! server, and opens a new session when the old one ends.
+//! A simulated client. It pipelines random requests on one session, keeps the session and its watches when it reconnects, and
+//! opens a new session when the old one ends.
 //!
-//! Every few milliseconds the client takes a step: it connects, sends requests, pings, or gives up on its connection.
-//! It reports everything that it sends and receives to the checker.
+//! Every few milliseconds the client takes a step: it connects, sends requests, pings, or gives up on its connection. It checks
+//! nothing itself, because the checks see its traffic.
 //!
-//! Invariant: a session's xids increase in the order of sending, across all its connections. A request that is
-//! unanswered when a connection closes is never resent with the same xid. In a run with proxies, this holds
-//! for the xids that the client reports, while those on the wire restart on each connection.
+//! - [`workload`] has what all clients of a run have in common, and [`requests`] chooses the requests of one.
+//! - [`link`] is one connection.
 
+pub mod link;
 pub mod requests;
+pub mod workload;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
-use ids::SessionId;
-use proto::jute::{Record as _, decode};
-use proto::record::{ConnectRequest, ConnectResponse, ControlRequest, ReplyHeader, WatcherEvent, xid};
-use tree::session::password;
+use support::random::Random;
 
-use super::frames::{self, ClientOp};
-use super::keeper::{self, Dialect, wire};
-use super::proxied::{ProxyEvent, Reply, workload};
 use super::{CLIENT_PORT, Process, Report, Setup};
-use crate::check::nested::Batch;
-use crate::check::{Answer, Call, CheckEvent, Path, ROOT, Session, WriteId, Xid, Zxid};
-use crate::network::NodeId;
+use crate::model::acl::User;
+use crate::model::request::{ANY_VERSION, Action, Dialect, FLAGS_PATH, Op, OpResult, Request, WatchKind};
+use crate::model::wire::encode::Handshake;
+use crate::model::{Data, Path};
 use crate::schedule::{MILLI, Micros, SECOND};
-use crate::stream::StreamId;
 use crate::world::{Context, Event};
+use link::{Link, Received};
+use requests::{Kind, Requests};
 
 /// The maximum number of outstanding requests: for a normal client, and for an eager one that overloads its server.
 const OUTSTANDING_MAX: (usize, usize) = (6, 40);
@@ -35,122 +32,114 @@ const EAGER_PERCENT: usize = 15;
 /// The percentage of clients, other than the first, that only sync and read. A write at a deposed leader is never
 /// committed and holds up all later syncs, so clients that write rarely notice a stale one.
 const READER_PERCENT: usize = 25;
-/// The number of replies that a client must receive after the last fault before it is finished.
+/// The number of replies that a client must receive after the last fault, before its last write.
 const REPLIES_TO_FINISH: usize = 5;
 /// The timeout for connecting and completing the handshake.
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of requests that are reconfigurations, if membership is dynamic.
-const RECONFIG_PERCENT: usize = 3;
-/// The xid of an operator's requests. Their replies are not checked.
-const CONTROL_XID: i32 = i32::MAX;
-/// In a run with proxies: the percentage of abandoned connections whose other side is not notified, of connections that
-/// authenticate, and of connections that start with a sync.
+const RECONFIG_PERCENT: usize = 4;
+/// The percentage of abandoned connections whose other side is not notified.
 const UNNOTICED_PERCENT: usize = 30;
-const AUTH_PERCENT: usize = 75;
-const SYNC_PERCENT: usize = 70;
-/// In a run with Keeper's extensions: the percentage of connections that read the feature flags, and of requests that are
-/// for the nested znodes.
+/// The percentage of connections that begin with an auth packet, with a read of Keeper's feature flags, and with a sync.
+const AUTH_PERCENT: usize = 70;
 const FLAGS_PERCENT: usize = 80;
-const NESTED_PERCENT: usize = 60;
-
-/// The client's connection state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    /// Disconnected. The next attempt is at the given time.
-    Disconnected(Micros),
-    /// Connecting or waiting for the handshake response, with the given deadline.
-    Connecting(Micros),
-    /// Connected, with an open session.
-    Connected,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct PendingRequest {
-    xid: Xid,
-    op: ClientOp,
-}
+const SYNC_PERCENT: usize = 50;
+/// The users as whom clients authenticate.
+const USERS: [User; 7] = [User::Alice, User::Alice, User::Alice, User::Bob, User::Bob, User::Impostor, User::Super];
+/// The number of those before the super user.
+const ORDINARY_USERS: usize = USERS.len() - 1;
 
 /// A simulated client process.
 pub struct Client {
     setup: Setup,
-    phase: Phase,
-    conn: Option<StreamId>,
-    server: NodeId,
-    received: Vec<u8>,
-    session: Option<(Session, i32)>,
-    /// The highest zxid that the client has seen.
-    last_zxid: Zxid,
-    next_xid: Xid,
-    /// The difference between the reported xids and those on this connection's wire.
-    xid_offset: Xid,
-    /// Whether this connection has authenticated.
+    habits: Habits,
+    requests: Requests,
+    link: Option<Link>,
+    /// The handshake for the next connection. It has the session, and the last zxid that the client has seen.
+    handshake: Handshake,
+    next_xid: i32,
+    watches: BTreeSet<(WatchKind, Path)>,
+    /// Whether the connection is to a proxy, and whether it has authenticated.
+    is_proxied: bool,
     is_authenticated: bool,
-    /// This connection's extensions, or `None` while it waits for the feature flags.
-    dialect: Option<Dialect>,
-    outstanding: VecDeque<PendingRequest>,
-    outstanding_max: usize,
-    /// Whether it only syncs and reads.
-    is_reader: bool,
-    /// The znodes that this connection watches.
-    watched: BTreeSet<Path>,
-    /// When the client last received a frame, and when it last sent one.
-    received_at: Micros,
-    sent_at: Micros,
-    /// The number of replies received since the last fault ended.
-    done: usize,
+    /// The client takes no step before this time.
+    sleeps_until: Micros,
+    /// The number of replies since the last fault has ended.
+    quiet_replies: usize,
     is_finished: bool,
 }
 
+/// What distinguishes a client from the others.
+struct Habits {
+    user: User,
+    outstanding_max: usize,
+    /// Whether it only syncs and reads.
+    is_reader: bool,
+    /// Whether its xids restart on each connection, as kazoo's do.
+    restarts_xids: bool,
+}
+
+impl Habits {
+    fn draw(setup: &Setup, context: &mut Context<'_, Process>) -> Habits {
+        let is_first = context.id() == setup.servers;
+        let random = context.random();
+        let has_operators = setup.operator.is_some() || setup.workload.control_percent > 0;
+        let is_operator = has_operators && (is_first || random.chance(60));
+        let is_reader = !is_first && random.chance(READER_PERCENT);
+        Habits {
+            user: if is_operator { User::Super } else { random.pick(&USERS) },
+            outstanding_max: if is_reader || random.chance(EAGER_PERCENT) {
+                OUTSTANDING_MAX.1
+            } else {
+                OUTSTANDING_MAX.0
+            },
+            is_reader,
+            restarts_xids: random.chance(50),
+        }
+    }
+}
+
+/// Events and steps.
 impl Client {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Client {
         context.timer(1 + context.steady() % (100 * MILLI), 0);
-        let is_eager = context.random().chance(EAGER_PERCENT);
-        let is_reader = context.id() > setup.servers && context.random().chance(READER_PERCENT);
         Client {
             setup: setup.clone(),
-            phase: Phase::Disconnected(0),
-            conn: None,
-            server: 0,
-            received: Vec::new(),
-            session: None,
-            last_zxid: 0,
+            habits: Habits::draw(setup, context),
+            requests: Requests::new(setup, Random::new(context.random().bits())),
+            link: None,
+            handshake: Handshake::default(),
             next_xid: 1,
-            xid_offset: 0,
+            watches: BTreeSet::new(),
+            is_proxied: false,
             is_authenticated: false,
-            dialect: None,
-            outstanding: VecDeque::new(),
-            outstanding_max: if is_eager || is_reader { OUTSTANDING_MAX.1 } else { OUTSTANDING_MAX.0 },
-            is_reader,
-            watched: BTreeSet::new(),
-            received_at: 0,
-            sent_at: 0,
-            done: 0,
+            sleeps_until: 0,
+            quiet_replies: 0,
             is_finished: false,
         }
     }
 
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
-        match event {
-            Event::Timer { .. } => self.step(context),
-            Event::Opened { conn } if self.conn == Some(conn) => self.send_handshake(context),
-            Event::Bytes { conn, bytes } if self.conn == Some(conn) => {
-                self.received.extend(bytes);
-                self.on_frames(context);
+        match (event, &mut self.link) {
+            (Event::Timer { .. }, _) => self.step(context),
+            (Event::Opened { conn }, Some(link)) if link.conn == conn => context.send(conn, self.handshake.encode()),
+            (Event::Bytes { conn, bytes }, Some(link)) if link.conn == conn => {
+                link.on_bytes(&bytes);
+                while let Some(received) = self.link.as_mut().and_then(|link| link.receive(context)) {
+                    self.on_received(received, context);
+                }
             }
-            Event::Closed { conn, .. } if self.conn == Some(conn) => {
-                self.report_loss(context);
-                self.conn = None;
-                self.lost(context);
-            }
+            (Event::Closed { conn, .. }, Some(link)) if link.conn == conn => self.forget_link(context),
             _ => {}
         }
     }
 
     fn step(&mut self, context: &mut Context<'_, Process>) {
-        let (longest, mean) = (self.setup.think_time_max, self.setup.think_time_max / 2);
-        let pause = if self.setup.are_clients_in_step {
+        let longest = self.setup.workload.think_time_max;
+        let mean = longest / 2;
+        let pause = if self.setup.workload.are_in_step {
             // Clocks drift, so a timer may fire shortly before its moment.
             mean + mean / 2 - (context.world_time() + mean / 2) % mean
         } else {
@@ -158,356 +147,248 @@ impl Client {
         };
         context.timer(pause, 0);
         let now = context.steady();
-        match self.phase {
-            Phase::Disconnected(until) if now >= until => self.dial(context),
-            Phase::Connecting(until) if now >= until => self.hang_up(context),
-            Phase::Connected => self.step_connected(context),
-            Phase::Disconnected(_) | Phase::Connecting(_) => {}
+        match &self.link {
+            _ if now < self.sleeps_until => {}
+            None => self.dial(context),
+            Some(link) if link.is_established => self.step_connected(context),
+            Some(link) if now >= link.sent_at + HANDSHAKE_TIMEOUT => self.hang_up(context),
+            Some(_) => {}
         }
-    }
-
-    fn dial(&mut self, context: &mut Context<'_, Process>) {
-        self.server = match &self.setup.proxies {
-            Some(proxies) => workload::choose_node(proxies, self.setup.servers, context.random()),
-            None => context.random().below(self.setup.servers),
-        };
-        self.conn = Some(context.dial(self.server, CLIENT_PORT, HANDSHAKE_TIMEOUT));
-        self.received.clear();
-        self.phase = Phase::Connecting(context.steady() + HANDSHAKE_TIMEOUT);
-    }
-
-    fn send_handshake(&mut self, context: &mut Context<'_, Process>) {
-        let (session, timeout_ms) = match self.session {
-            Some((session, timeout_ms)) => (session as i64, timeout_ms),
-            None => (0, self.setup.session_timeout_min_ms + context.random().below(3000) as i32),
-        };
-        let secret = password(SessionId::new(session));
-        let request = ConnectRequest {
-            protocol_version: 0,
-            last_zxid_seen: self.last_zxid as i64,
-            timeout_ms,
-            session_id: session,
-            password: Some(&secret),
-            read_only: None,
-        };
-        self.send(frames::frame(|writer| request.encode(writer)), context);
-    }
-
-    fn send(&mut self, bytes: Vec<u8>, context: &mut Context<'_, Process>) {
-        self.sent_at = context.steady();
-        context.send(self.conn.expect("the client is connected"), bytes);
-    }
-
-    /// Aborts the connection. The client tries another server shortly afterwards.
-    fn hang_up(&mut self, context: &mut Context<'_, Process>) {
-        if let Some(conn) = self.conn.take() {
-            context.abort(conn);
-        }
-        self.lost(context);
-    }
-
-    /// Leaves a working connection. Its reset may be lost, so that a proxy still regards it as open.
-    fn abandon(&mut self, context: &mut Context<'_, Process>) {
-        if self.setup.proxies.is_some() && context.random().chance(UNNOTICED_PERCENT) {
-            self.conn = None;
-        }
-        self.hang_up(context);
-    }
-
-    /// Reports that an established connection has failed. That is expected while the session is being closed.
-    fn report_loss(&self, context: &mut Context<'_, Process>) {
-        if self.phase == Phase::Connected && self.outstanding.iter().all(|request| request.op != ClientOp::Close) {
-            self.report(|| ProxyEvent::Lost, context);
-        }
-    }
-
-    /// Reports an event of the current connection, in a run with proxies.
-    fn report(&self, event: impl FnOnce() -> ProxyEvent, context: &mut Context<'_, Process>) {
-        if let (Some(_), Some(conn)) = (&self.setup.proxies, self.conn) {
-            context.report(Report::Proxied(conn, event()));
-        }
-    }
-
-    fn lost(&mut self, context: &mut Context<'_, Process>) {
-        if let (Phase::Connected, Some((session, _))) = (self.phase, self.session) {
-            context.report(Report::Check(CheckEvent::Disconnected { session }));
-        }
-        self.outstanding.clear();
-        self.watched.clear();
-        self.phase = Phase::Disconnected(context.steady() + context.random().bits() % (200 * MILLI));
     }
 
     fn step_connected(&mut self, context: &mut Context<'_, Process>) {
-        let now = context.steady();
-        let (_, timeout_ms) = self.session.expect("a connected client has a session");
-        let patience = timeout_ms as u64 * MILLI * 2 / 3;
-        if now > self.received_at + patience && (now > self.sent_at + patience / 2 || !self.outstanding.is_empty()) {
-            self.report_loss(context);
+        let (now, workload) = (context.steady(), &self.setup.workload);
+        let link = self.link.as_ref().expect("the client is connected");
+        let timeout = self.handshake.timeout_ms as Micros * MILLI;
+        let patience = timeout * 2 / 3;
+        let is_idle = link.outstanding().is_empty();
+        if now > link.received_at + patience && !is_idle {
             return self.hang_up(context);
         }
-        if context.random().below(100) < self.setup.reconnect_percent {
-            // Move to another server immediately. That server may be behind what this client has seen.
-            self.abandon(context);
-            self.phase = Phase::Disconnected(now);
-            return self.dial(context);
-        }
-        let late_auth_percent = self.late_auth_percent();
-        if late_auth_percent > 0 && self.outstanding.is_empty() && context.random().chance(late_auth_percent) {
-            self.is_authenticated = true;
-            return self.send_special(xid::AUTH, ClientOp::Auth, context);
-        }
-        if !context.is_quiet() && context.random().chance(self.setup.control_percent) {
-            let request = requests::choose_control(&self.setup, context.random());
-            if let ControlRequest::CloseSession { session, .. } = request {
-                context.report(Report::CloseRequested(session as Session));
-            }
-            return self.send(frames::encode_control(CONTROL_XID, &request), context);
-        }
-        if context.is_quiet() && self.done >= REPLIES_TO_FINISH {
-            // Stop sending. On a slow network, some request would otherwise always be outstanding.
-            if self.outstanding.is_empty() && !std::mem::replace(&mut self.is_finished, true) {
-                context.report(Report::Finished);
-            }
-        } else if self.outstanding.len() < self.outstanding_max && context.random().chance(70) {
-            // A reader spreads its requests, so that it still sends some late in a server's pause.
-            let burst_max = if self.is_reader { 2 } else { self.outstanding_max / 2 };
-            for _ in 0..1 + context.random().below(burst_max) {
-                let wish = self.choose_op(context);
-                self.send_op(wish, context);
-                if wish == ClientOp::Close {
-                    return;
-                }
-            }
+        if link.outstanding().back() == Some(&Request::Close) {
             return;
         }
-        if now > self.sent_at + patience / 3 {
-            self.send_special(xid::PING, ClientOp::Ping, context);
+        let must_ping = now > link.sent_at + patience / 3;
+        if context.is_quiet() && self.quiet_replies >= REPLIES_TO_FINISH {
+            if is_idle && !self.is_finished {
+                self.send(last_write(), context);
+            }
+        } else if context.random().chance(workload.reconnect_percent) {
+            // The next server may be behind what this client has seen.
+            self.abandon(context);
+            return self.dial(context);
+        } else if context.random().below(1000) < workload.nap_permille {
+            return self.nap(timeout, context);
+        } else if self.send_requests(context) {
+            return;
+        }
+        if must_ping {
+            self.send(Request::Ping, context);
         }
     }
 
-    /// Returns the chance that the connection authenticates in a step in which it has no outstanding request.
-    fn late_auth_percent(&self) -> usize {
-        self.setup.proxies.as_ref().filter(|_| !self.is_authenticated).map_or(0, |proxies| proxies.late_auth_percent)
+    /// Returns whether it has sent any request that gets a reply in turn.
+    fn send_requests(&mut self, context: &mut Context<'_, Process>) -> bool {
+        let outstanding = self.link.as_ref().map_or(0, |link| link.outstanding().len());
+        // The checks can tell when a proxy's member learns of an identity only if the connection is idle.
+        let may_authenticate = !self.is_proxied || (!self.is_authenticated && outstanding == 0);
+        if may_authenticate && context.random().chance(self.setup.workload.late_auth_percent) {
+            let user =
+                if self.is_authenticated { context.random().pick(&USERS[..ORDINARY_USERS]) } else { self.habits.user };
+            self.authenticate(user, context);
+        }
+        if outstanding >= self.habits.outstanding_max || !context.random().chance(70) {
+            return false;
+        }
+        // A reader spreads its requests, so that it still sends some late in a server's pause.
+        let burst_max = if self.habits.is_reader { 2 } else { self.habits.outstanding_max / 2 };
+        let control_percent = if context.is_quiet() { 0 } else { self.setup.workload.control_percent };
+        if context.random().chance(control_percent) {
+            self.send(self.setup.workload.choose_control(self.setup.servers, context.random()), context);
+            return true;
+        }
+        for _ in 0..1 + context.random().below(burst_max) {
+            let request = self.choose_request(context);
+            let is_last = request == Request::Close;
+            // The session ends while changes to its ephemerals are in flight.
+            if is_last && context.random().chance(60) {
+                let change = self.requests.choose_of(context.random().pick(&[Kind::Replace, Kind::Create]));
+                self.send(change, context);
+            }
+            self.send(request, context);
+            if is_last {
+                break;
+            }
+        }
+        true
     }
 
-    /// Sends a request that has a reserved xid.
-    fn send_special(&mut self, xid: i32, op: ClientOp, context: &mut Context<'_, Process>) {
-        self.send(frames::encode_request(WriteId { session: 0, xid: 0 }, xid, op), context);
-    }
-
-    fn choose_op(&mut self, context: &mut Context<'_, Process>) -> ClientOp {
-        let paths = self.setup.paths as usize;
-        let is_quiet = context.is_quiet();
+    fn choose_request(&mut self, context: &mut Context<'_, Process>) -> Request {
+        let may_reconfigure = self.setup.operator.is_some() && !context.is_quiet();
         let random = context.random();
-        if self.is_reader {
-            return if random.chance(50) { ClientOp::Sync } else { ClientOp::Read(random.below(paths) as Path, false) };
-        }
-        if self.setup.operator.is_some() && !is_quiet && random.chance(RECONFIG_PERCENT) {
-            let node = random.below(self.setup.servers);
-            return if random.chance(35) {
-                ClientOp::Leave(node)
-            } else {
-                ClientOp::Join { node, observes: random.chance(25) }
-            };
-        }
-        let (has_proxies, is_watched) = (self.setup.proxies.is_some(), |path| self.watched.contains(&path));
-        let op = if has_proxies {
-            workload::choose_op(self.setup.paths, self.is_authenticated, random)
+        if self.habits.is_reader {
+            self.requests.choose_of(random.pick(&[Kind::Sync, Kind::Read]))
+        } else if may_reconfigure && random.chance(RECONFIG_PERCENT) {
+            workload::choose_reconfig(self.setup.servers, random)
         } else {
-            requests::choose(&self.setup, self.outstanding.is_empty(), is_watched, random)
+            self.requests.choose()
+        }
+    }
+
+    /// Falls silent for about the session's `timeout`, with or without its connection.
+    fn nap(&mut self, timeout: Micros, context: &mut Context<'_, Process>) {
+        if context.random().chance(50) {
+            self.abandon(context);
+        }
+        self.sleeps_until = context.steady() + timeout / 2 + context.random().bits() % (timeout + SECOND / 2);
+    }
+}
+
+/// Connections and sessions.
+impl Client {
+    fn dial(&mut self, context: &mut Context<'_, Process>) {
+        let random = context.random();
+        let node = match &self.setup.proxies {
+            Some(proxies) => proxies.choose_node(self.setup.servers, random),
+            None => random.below(self.setup.servers),
         };
-        // The reply to a long read would depend on the dialect.
-        if self.setup.keeper.is_some() && (matches!(op, ClientOp::LongRead(..)) || random.chance(NESTED_PERCENT)) {
-            let choose = |dialect| keeper::workload::choose(dialect, has_proxies, is_watched, random);
-            return self.dialect.map_or(ClientOp::Sync, choose);
+        if self.handshake.session == 0 {
+            let spread_ms = random.pick(&[800, 3000]);
+            self.handshake.timeout_ms = self.setup.workload.timeout_min_ms + random.below(spread_ms) as i32;
         }
-        op
+        // A read-only member cannot know whether a session is still open.
+        self.handshake.accepts_read_only = self.handshake.session != 0 && random.chance(50);
+        let conn = context.dial(node, CLIENT_PORT, HANDSHAKE_TIMEOUT);
+        context.note(|| format!("c{} goes to n{node}", conn.0));
+        self.link = Some(Link::new(conn, context.steady()));
+        self.is_proxied = node >= self.setup.servers;
+        self.is_authenticated = false;
+        self.sleeps_until = 0;
     }
 
-    fn send_op(&mut self, wish: ClientOp, context: &mut Context<'_, Process>) {
-        let (session, _) = self.session.expect("a connected client has a session");
-        let xid = self.next_xid;
-        self.next_xid += 1;
-        let call = match wish {
-            ClientOp::Read(path, false)
-            | ClientOp::LongRead(path, _)
-            | ClientOp::List(path, _)
-            | ClientOp::AddWatch(path, _)
-            | ClientOp::RemoveWatches(path) => Call::Read { path, watches: false },
-            ClientOp::Read(path, true) | ClientOp::Watch(path) => {
-                self.watched.insert(path);
-                // Runs with proxies have a stricter check of their own for watches.
-                Call::Read { path, watches: self.setup.proxies.is_none() }
+    /// Resets the connection.
+    fn hang_up(&mut self, context: &mut Context<'_, Process>) {
+        if let Some(link) = &self.link {
+            context.abort(link.conn);
+        }
+        self.forget_link(context);
+    }
+
+    /// Leaves a working connection. Its reset may be lost, so that the other side still regards it as open.
+    fn abandon(&mut self, context: &mut Context<'_, Process>) {
+        if context.random().chance(UNNOTICED_PERCENT) { self.forget_link(context) } else { self.hang_up(context) }
+    }
+
+    /// The client tries another server shortly afterwards.
+    fn forget_link(&mut self, context: &mut Context<'_, Process>) {
+        let link = self.link.take().expect("the client has a connection");
+        context.note(|| format!("c{} is over", link.conn.0));
+        self.handshake.seen = self.handshake.seen.max(link.seen);
+        self.next_xid = self.next_xid.max(link.next_xid);
+        self.sleeps_until = self.sleeps_until.max(context.steady() + context.random().bits() % (200 * MILLI));
+    }
+
+    fn forget_session(&mut self) {
+        self.handshake = Handshake { seen: self.handshake.seen, ..Handshake::default() };
+        self.watches.clear();
+        self.next_xid = 1;
+    }
+
+    fn send(&mut self, request: Request, context: &mut Context<'_, Process>) {
+        self.link.as_mut().expect("the client is connected").send(request, context);
+    }
+
+    fn authenticate(&mut self, user: User, context: &mut Context<'_, Process>) {
+        self.is_authenticated = true;
+        self.send(Request::Auth(user), context);
+    }
+
+    fn on_received(&mut self, received: Received, context: &mut Context<'_, Process>) {
+        match received {
+            Received::Granted(granted) => self.begin_connection(granted, context),
+            Received::Expired => {
+                self.hang_up(context);
+                self.forget_session();
+                // Like the real clients, it forgets its zxid, which a recovery may have lost.
+                self.handshake.seen = 0;
             }
-            ClientOp::Sync => Call::Sync,
-            ClientOp::ReadFlags => Call::Read { path: ROOT, watches: false },
-            ClientOp::Batch(batch) => {
-                context.report(Report::Check(CheckEvent::BatchSent(WriteId { session, xid }, batch)));
-                if batch.is_write() { Call::Write } else { Call::Read { path: ROOT, watches: false } }
-            }
-            _ => Call::Write,
-        };
-        context.report(Report::Check(CheckEvent::Invoked { session, xid, call }));
-        self.outstanding.push_back(PendingRequest { xid, op: wish });
-        let (write, wire_xid) = (WriteId { session, xid }, (xid - self.xid_offset) as i32);
-        let mut request = frames::encode_request(write, wire_xid, wish);
-        if self.setup.proxies.is_some() {
-            let label = self.setup.write_ids.on_sent(wire_xid, write);
-            request = frames::frame(|writer| writer.raw(&[&request[4..], &label].concat()));
-        }
-        self.send(request, context);
-    }
-
-    fn on_frames(&mut self, context: &mut Context<'_, Process>) {
-        while self.conn.is_some()
-            && let Some(frame) = frames::next_frame(&mut self.received)
-        {
-            self.received_at = context.steady();
-            if self.phase == Phase::Connected {
-                self.on_reply(&frame, context)
-            } else {
-                self.on_handshake(&frame, context)
-            }
-        }
-    }
-
-    fn on_handshake(&mut self, frame: &[u8], context: &mut Context<'_, Process>) {
-        let response: ConnectResponse<'_> = decode(frame).expect("the server sends a valid ConnectResponse");
-        if response.session_id == 0 {
-            context.note(|| format!("session {:x?} has expired", self.session.map(|(session, _)| session)));
-            // Like the real clients, it forgets its zxid, which a recovery may have lost.
-            (self.session, self.last_zxid) = (None, 0);
-            return self.hang_up(context);
-        }
-        let session = response.session_id as Session;
-        if let Some((before, _)) = self.session {
-            assert_eq!(before, session, "the server resumed a different session");
-        } else {
-            self.next_xid = 1;
-            self.setup.roster.add(session);
-            self.session = Some((session, response.timeout_ms));
-        }
-        let server = self.server;
-        context.note(|| format!("connected to n{server}, session {session:#x}"));
-        self.phase = Phase::Connected;
-        context.report(Report::Served { session, timeout: response.timeout_ms as u64 * MILLI, seen: self.last_zxid });
-        if self.setup.proxies.is_some() {
-            self.begin_connection(session, context);
-        } else {
-            self.choose_dialect(context);
-        }
-    }
-
-    /// Usually reads the feature flags, in a run with Keeper's extensions. That must be the connection's first request.
-    fn choose_dialect(&mut self, context: &mut Context<'_, Process>) {
-        self.dialect = Some(Dialect::ZooKeeper);
-        if self.setup.keeper.is_some() && context.random().chance(FLAGS_PERCENT) {
-            self.dialect = None;
-            self.send_op(ClientOp::ReadFlags, context);
-        }
-    }
-
-    /// Restarts the xids, as kazoo does, and usually authenticates and syncs.
-    fn begin_connection(&mut self, session: Session, context: &mut Context<'_, Process>) {
-        self.xid_offset = self.next_xid - 1;
-        // With dynamic membership, the servers skip ACLs, so every connection has a user's rights.
-        self.is_authenticated = self.setup.operator.is_some() || context.random().chance(AUTH_PERCENT);
-        self.report(|| ProxyEvent::Opened { session, is_authenticated: self.is_authenticated }, context);
-        if self.is_authenticated {
-            self.send_special(xid::AUTH, ClientOp::Auth, context);
-        }
-        self.choose_dialect(context);
-        if context.random().chance(SYNC_PERCENT) {
-            self.send_op(ClientOp::Sync, context);
-        }
-        if self.late_auth_percent() > 0 {
-            // Only this watch covers znodes that the connection cannot read yet.
-            self.send_op(ClientOp::AddWatch(ROOT, true), context);
-        }
-    }
-
-    fn on_reply(&mut self, frame: &[u8], context: &mut Context<'_, Process>) {
-        let (session, _) = self.session.expect("a connected client has a session");
-        let (header, body): (ReplyHeader, _) = frames::split(frame).expect("the server sends a valid reply header");
-        let at = header.zxid as Zxid;
-        self.last_zxid = self.last_zxid.max(header.zxid.max(0) as Zxid);
-        match header.xid {
-            xid::AUTH => {
-                assert_eq!(header.err, 0, "authentication cannot fail");
-                return self.report(|| ProxyEvent::Authenticated, context);
-            }
-            CONTROL_XID => return,
-            xid::PING => {
-                return self.report(|| ProxyEvent::Reply(Reply::decode(0, ClientOp::Ping, header, body)), context);
-            }
-            xid::NOTIFICATION => {
-                let event: WatcherEvent<'_> = decode(body).expect("the server sends a valid watch event");
-                let path = frames::number(&event.path).expect("clients only watch numbered znodes");
-                self.watched.remove(&path);
-                if self.setup.proxies.is_some() {
-                    return self
-                        .report(|| ProxyEvent::Notified { zxid: header.zxid, kind: event.event, path }, context);
+            Received::Event(kind, path) => {
+                for watch in kind.one_shots() {
+                    self.watches.remove(&(*watch, path.clone()));
                 }
-                return context.report(Report::Check(CheckEvent::Notified { session, path }));
             }
+            Received::Reply(request, result) => self.on_reply(&request, &result, context),
+            Received::Other => {}
+        }
+    }
+
+    /// Authenticates, reads Keeper's feature flags and restores the watches. Some clients authenticate only afterwards.
+    fn begin_connection(&mut self, granted: Handshake, context: &mut Context<'_, Process>) {
+        if self.handshake.session == 0 {
+            self.setup.workload.roster.add(granted.session);
+        }
+        self.handshake = Handshake { seen: self.handshake.seen, ..granted };
+        if let Some(link) = self.link.as_mut().filter(|_| !self.habits.restarts_xids) {
+            link.next_xid = self.next_xid;
+        }
+        if context.random().chance(AUTH_PERCENT) {
+            self.authenticate(self.habits.user, context);
+            if context.random().chance(20) {
+                self.authenticate(context.random().pick(&USERS[..ORDINARY_USERS]), context);
+            }
+        }
+        self.requests.dialect = Dialect::ZooKeeper;
+        if self.setup.workload.uses_extensions && context.random().chance(FLAGS_PERCENT) {
+            self.requests.dialect = self.setup.deployment.service().offered;
+            self.send(Request::one(FLAGS_PATH, Action::GetData { watch: false }), context);
+        }
+        if !self.watches.is_empty() {
+            let watches = self.watches.iter().cloned().collect();
+            self.send(Request::SetWatches { after: self.handshake.seen as i64, watches }, context);
+        }
+        if !self.is_authenticated && !self.is_proxied && context.random().chance(50) {
+            self.authenticate(self.habits.user, context);
+        }
+        if context.random().chance(SYNC_PERCENT) {
+            self.send(Request::one("/", Action::Sync), context);
+        }
+    }
+
+    fn on_reply(&mut self, request: &Request, result: &OpResult, context: &mut Context<'_, Process>) {
+        self.quiet_replies += usize::from(context.is_quiet());
+        if let Some((kind, path)) = request.watch_set(result) {
+            // The server has one watch for an existing and a missing znode.
+            if matches!(kind, WatchKind::Data | WatchKind::Exist) {
+                self.remove_watches(&path, &[WatchKind::Data, WatchKind::Exist]);
+            }
+            self.watches.insert((kind, path));
+        }
+        match (request, result) {
+            (Request::Close, Ok(_)) => {
+                context.close(self.link.as_ref().expect("it has received the reply").conn);
+                self.forget_link(context);
+                self.forget_session();
+            }
+            (_, Ok(_)) if *request == last_write() => {
+                self.is_finished = true;
+                context.report(Report::Finished);
+            }
+            (Request::One(Op { path, action: Action::RemoveWatches(selector) }), _) => {
+                self.remove_watches(path, selector.kinds());
+            }
+            (Request::One(op), _) => self.requests.on_result(op, result),
             _ => {}
         }
-        let asked = self.outstanding.pop_front();
-        let xid = (header.xid as Xid).wrapping_add(self.xid_offset);
-        let wish = asked.filter(|asked| asked.xid == xid).map(|asked| asked.op);
-        // A reply that is out of order is reported anyway, and the checks reject it.
-        let answer = match wish {
-            // The end of a local session is no transaction.
-            Some(ClientOp::Close) if self.setup.has_local_sessions => Answer::Refused,
-            Some(ClientOp::ReadFlags) => self.on_flags(body),
-            Some(ClientOp::Batch(batch)) => self.on_results(WriteId { session, xid }, batch, header, body, context),
-            Some(wish) => frames::decode_reply(wish, header.err, body),
-            None => Answer::Refused,
-        };
-        if let (Some(ClientOp::Read(path, true)), Answer::Value(None)) = (wish, answer) {
-            self.watched.remove(&path);
-        }
-        context.report(Report::Check(CheckEvent::Replied { session, xid, zxid: at, answer }));
-        if let Some(op) = wish {
-            self.report(|| ProxyEvent::Reply(Reply::decode(xid, op, header, body)), context);
-        }
-        self.done += usize::from(context.is_quiet());
-        if wish == Some(ClientOp::Close) && header.err == 0 {
-            self.session = None;
-            self.close_gracefully(context);
-        }
     }
 
-    fn on_flags(&mut self, body: &[u8]) -> Answer {
-        self.dialect = wire::decode_flags(body);
-        let offered = self.setup.keeper.as_ref().map(|keeper| keeper.offered);
-        assert!(self.dialect == offered, "dialect: the flags offer {:?} instead of {offered:?}", self.dialect);
-        Answer::Refused
-    }
-
-    fn on_results(
-        &self,
-        id: WriteId,
-        batch: Batch,
-        header: ReplyHeader,
-        body: &[u8],
-        context: &mut Context<'_, Process>,
-    ) -> Answer {
-        let (keeper, dialect) = self.setup.keeper.as_ref().zip(self.dialect).expect("the client has sent a batch");
-        let results = wire::decode(batch, dialect, header.err, body)
-            .unwrap_or_else(|| panic!("dialect: with {dialect:?}, {batch:?} cannot return {header:?} {body:02x?}"));
-        keeper.tally(batch, &results, self.server >= self.setup.servers);
-        let is_written = batch.is_write() && results.iter().all(Result::is_ok);
-        context.report(Report::Check(CheckEvent::BatchAnswered(id, header.zxid as Zxid, results)));
-        if is_written { Answer::Written } else { Answer::Refused }
-    }
-
-    fn close_gracefully(&mut self, context: &mut Context<'_, Process>) {
-        if let Some(conn) = self.conn.take() {
-            context.close(conn);
+    fn remove_watches(&mut self, path: &Path, kinds: &[WatchKind]) {
+        for kind in kinds {
+            self.watches.remove(&(*kind, path.clone()));
         }
-        self.outstanding.clear();
-        self.watched.clear();
-        self.phase = Phase::Disconnected(context.steady());
     }
+}
+
+/// Returns the write with which a client finishes. No limit and no ACL can reject it.
+fn last_write() -> Request {
+    Request::one("/", Action::SetData { data: Data::of(b""), version: ANY_VERSION })
 }

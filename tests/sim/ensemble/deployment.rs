@@ -14,7 +14,12 @@ use zab::config::EnsembleConfig;
 use zab::settings::ZabLimits;
 
 use super::CLIENT_PORT;
+use crate::check::rules::{ServiceSettings, Timing};
+use crate::model::acl::User;
+use crate::model::limits::Limits;
+use crate::model::request::Dialect;
 use crate::network::NodeId;
+use crate::schedule::MILLI;
 use crate::stream::WINDOW;
 
 /// The values of `ringkeeper.layout`. A large host has the second by default.
@@ -88,6 +93,7 @@ impl Deployment {
             format!("snapCount={}", random.pick(&[20, 60, 200, 1000])),
             format!("testingonly.initialZxid={first_counter}"),
             format!("ringkeeper.scrub.pauseMs={}", random.pick(&[0, 0, 300, 2000])),
+            format!("superDigest={}", User::Super.digest()),
         ];
         let settings = SETTINGS.map(str::to_owned).into_iter().chain(drawn).collect();
         let limits = FixedLimits {
@@ -120,6 +126,53 @@ impl Deployment {
     /// Adds a line to `zoo.cfg`.
     pub fn set(&mut self, line: &str) {
         self.settings.push(line.to_owned());
+    }
+
+    /// Returns the settings that clients can observe.
+    pub fn service(&self) -> ServiceSettings {
+        let limits = Limits {
+            enforces_quota: self.value("enforceQuota") == Some("true"),
+            data_bytes: Some(self.data_limit_bytes).filter(|bytes| *bytes > 0),
+            ephemerals: self.number("ringkeeper.maxEphemeralsPerSession"),
+            multi_reads: self.number("multiRead.maxOps"),
+            multi_read_bytes: self.number("multiRead.maxResponseBytes"),
+        };
+        ServiceSettings {
+            limits,
+            skips_acl: self.value("skipACL") == Some("yes"),
+            has_local_sessions: self.value("localSessionsEnabled") == Some("true"),
+            offered: if self.value("ringkeeper.keeperExtensions") == Some("all") {
+                Dialect::All
+            } else {
+                Dialect::Reads
+            },
+            request_len_max: self.request_len_max,
+            connections_per_client: self.number("maxClientCnxns"),
+            sessions: self.number("ringkeeper.maxSessions"),
+            connections: self.number("maxCnxns"),
+        }
+    }
+
+    /// Returns the settings that are times. Those that have their default are 0, which only happens in scenarios.
+    pub fn timing(&self) -> Timing {
+        let time = |key| self.number(key).unwrap_or(0) * MILLI;
+        Timing {
+            tick: time("tickTime"),
+            heartbeat: time("ringkeeper.heartbeatMs"),
+            suspect_after: time("ringkeeper.suspectAfterMs"),
+            reap_interval: time("-Dznode.container.checkIntervalMs"),
+            unused_container: time("-Dznode.container.maxNeverUsedIntervalMs"),
+            scrub_pause: self.number("ringkeeper.scrub.pauseMs").map(|ms| ms * MILLI),
+        }
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        self.settings.iter().rev().find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    /// Returns a setting if it is a positive number.
+    fn number(&self, key: &str) -> Option<u64> {
+        self.value(key)?.parse().ok().filter(|number| *number > 0)
     }
 
     /// Loads the configuration of `node` with the real parser, and plans its threads.

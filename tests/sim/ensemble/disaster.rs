@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use support::random::Random;
 
-use super::client::requests::REQUEST_WEIGHTS;
+use super::client::workload::Workload;
 use super::remedy::Backup;
 use super::trial::{EnsembleTrial, RunParams};
 use super::voters;
@@ -42,7 +42,7 @@ impl DisasterTrial {
         (params.setup.servers, params.setup.config) = (servers, Arc::new(voters(servers)));
         params.setup.deployment.is_standalone = false;
         // Without writes there would be nothing to recover.
-        params.setup.request_weights = REQUEST_WEIGHTS;
+        params.setup.workload.request_weights = Workload::default().request_weights;
         params.setup.backup = Backup::with_updates(1 + random.below(200));
         RunParams { nodes: servers + clients, span: params.span / 2, quality: NetworkQuality::LOCAL, ..params }
     }

@@ -9,54 +9,16 @@ use std::collections::BTreeMap;
 use codec::quorum::{PeerPacket, encode};
 use ids::Zxid;
 use proto::quorum::kind;
-use support::random::Random;
 use zab::leader::ROUND_MARK;
 
-use super::checker::EnsembleChecker;
 use super::quorum_tap::Packets;
 use super::server::Server;
-use super::trial::{EnsembleTrial, RunParams};
 use super::{Process, QUORUM_PORT, Setup};
-use crate::faults::{FaultPlan, PlanLimits, Profile};
-use crate::run::{Outcome, Trial};
-use crate::schedule::{Micros, SECOND};
 use crate::stream::StreamId;
-use crate::trace::Detail;
-use crate::world::{Context, Event, World, WorldConfig};
+use crate::world::{Context, Event};
 
 /// How many rounds after the last echoed one are forged.
 const GUESSES: u64 = 32;
-/// The number of clients in a run.
-const CLIENTS: usize = 4;
-/// The time after the last fault within which a run must finish.
-const BOUND: Micros = 30 * SECOND;
-
-/// Runs ensembles whose confirmations are forged.
-#[derive(Clone, Copy, Debug)]
-pub struct ForgedTrial {
-    /// The fault profile.
-    pub profile: Profile,
-}
-
-impl Trial for ForgedTrial {
-    fn plan(&self, seed: u64) -> FaultPlan {
-        let mut random = Random::new(seed);
-        let RunParams { setup, span, .. } = EnsembleTrial { profile: self.profile }.draw(&mut random);
-        let servers = setup.servers;
-        let shape = PlanLimits { servers, nodes: servers + CLIENTS, span, faults_max: 12, wipes_max: 0 };
-        FaultPlan::draw(&mut random, self.profile, &shape)
-    }
-
-    fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        let RunParams { setup, quality, .. } = EnsembleTrial { profile: self.profile }.draw(&mut Random::new(seed));
-        let (servers, setup) = (setup.servers, Setup { forges_confirmations: true, ..setup });
-        let nodes = servers + CLIENTS;
-        let mut checker = EnsembleChecker::new(servers, nodes, plan.quiet_from);
-        let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
-        let result = world.run(&mut checker, BOUND);
-        Outcome { result, trace: world.into_trace() }
-    }
-}
 
 /// A server that receives forged confirmations.
 pub struct Forger {

@@ -66,6 +66,8 @@ pub struct Machine {
     random: RefCell<Random>,
     /// The number of faults that make name lookups fail.
     pub dns_faults: Cell<i32>,
+    /// The subnet of each machine.
+    subnets: RefCell<Vec<u8>>,
     /// The state of all sockets.
     pub sockets: RefCell<Sockets>,
     submitted: RefCell<Vec<Submitted>>,
@@ -85,7 +87,8 @@ impl Machine {
             wall_offset: Cell::new(0),
             random: RefCell::new(random),
             dns_faults: Cell::new(0),
-            sockets: RefCell::new(Sockets::new(node, setup.deployment.send_buffer_len)),
+            subnets: RefCell::default(),
+            sockets: RefCell::new(Sockets::new(setup.deployment.send_buffer_len)),
             submitted: RefCell::default(),
             outputs: RefCell::default(),
         })
@@ -107,6 +110,16 @@ impl Machine {
     pub fn set_clocks(&self, steady: Micros, wall_ms: i64) {
         self.wall_offset.set(wall_ms * MILLI as i64 - steady as i64);
         self.begin_step(steady);
+    }
+
+    /// Sets the subnet of each machine at the start of an event.
+    pub fn set_subnets(&self, subnets: &[u8]) {
+        subnets.clone_into(&mut self.subnets.borrow_mut());
+    }
+
+    /// Returns the current address of a machine.
+    pub fn address_of(&self, node: NodeId) -> IpAddr {
+        address_of(node, self.subnets.borrow()[node])
     }
 
     /// Queues an output.
@@ -197,7 +210,7 @@ impl Environment for Machine {
 
     fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let node = node_of(host).filter(|_| self.dns_faults.get() == 0);
-        Ok(vec![address_of(node.ok_or_else(|| io::Error::other("Temporary failure in name resolution"))?)])
+        Ok(vec![self.address_of(node.ok_or_else(|| io::Error::other("Temporary failure in name resolution"))?)])
     }
 
     fn start_executor(&self, name: &str, main: MainFuture) {

@@ -18,17 +18,17 @@ use server::monitor::Monitor;
 use server::replica::Replica;
 use server::replica::member::Member;
 use status::roles::Mode;
-use tree::tree::{CONFIG, Tree};
-use tree::txn::{Txn, TxnOp};
+use tree::tree::Tree;
+use tree::txn::Txn;
 use zab::outbox::Epochs;
 
 use super::machine::{Machine, Output};
 use super::operator::SharedOperator;
 use super::remedy::Backup;
-use super::write_ids::WriteIds;
-use super::{Report, Setup, txn_summary};
-use crate::check::promises::DurableState;
-use crate::check::{self, CheckEvent, Zxid};
+use super::{Report, Setup, convert};
+use crate::check::event::{Adoption, CheckEvent, Position};
+use crate::files::{self, Stored};
+use crate::model::Zxid;
 use crate::network::contains;
 
 /// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
@@ -43,12 +43,11 @@ pub struct ServerMonitor {
     machine: Rc<Machine>,
     operator: Option<SharedOperator>,
     backup: Backup,
-    /// `None` if the checks ignore what transactions change.
-    write_ids: Option<WriteIds>,
+    /// Whether the checks ignore what transactions change.
+    is_scripted: bool,
     divergence_percent: usize,
     is_standalone: bool,
     may_be_damaged: bool,
-    data_limit_bytes: u64,
     state: RefCell<State>,
 }
 
@@ -57,11 +56,14 @@ struct State {
     /// The replica's tree, once it has had a turn.
     tree: Option<Rc<RefCell<Tree>>>,
     /// The last announced transaction, and the digest after it.
-    position: (Zxid, u64),
+    position: Position,
+    /// The last transaction that was announced before the replica's current turn.
+    applied: Zxid,
     digests: BTreeMap<Zxid, u64>,
     /// The requests to the replica that it has not answered.
     reply_to: BTreeSet<RequestKey>,
     is_serving: bool,
+    is_looking: bool,
     /// Whether clients wait for the next leader. They see what is applied meanwhile, so it must be committed.
     is_suspended: bool,
     /// The last epoch that the member has asked its log to adopt.
@@ -109,12 +111,11 @@ impl ServerMonitor {
     pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
         ServerMonitor {
             is_standalone: setup.deployment.is_standalone,
-            data_limit_bytes: setup.deployment.data_limit_bytes,
             may_be_damaged: contains(setup.damaged, machine.node),
             machine,
             operator: setup.operator.clone(),
             backup: setup.backup.clone(),
-            write_ids: (!setup.is_scripted).then(|| setup.write_ids.clone()),
+            is_scripted: setup.is_scripted,
             divergence_percent: setup.divergence_percent,
             state: RefCell::new(State { may_trees_differ: setup.may_trees_differ, ..State::default() }),
         }
@@ -140,38 +141,49 @@ impl ServerMonitor {
         self.state.borrow_mut().is_tree_corrupt = is_corrupt;
     }
 
-    fn report(&self, report: Report) {
-        self.machine.output(Output::Report(report));
+    fn report(&self, event: CheckEvent) {
+        self.machine.output(Output::Report(Report::Check(event)));
     }
 
-    fn summarize(&self, txn: &Txn, digest: u64) -> check::Txn {
-        txn_summary::summarize(txn, digest, self.write_ids.as_ref()).unwrap_or_else(|problem| panic!("{problem}"))
-    }
-
-    fn report_proposal(&self, txn: &Txn, prev: &mut Zxid) {
-        let prev = std::mem::replace(prev, txn.zxid.to_u64());
-        self.report(Report::Proposed { txn: self.summarize(txn, txn.digest.unwrap_or(0)), prev });
+    fn report_proposal(&self, txn: &Txn, state: &mut State) {
+        let Some((_, last)) = &mut state.led else { return };
+        let prev = std::mem::replace(last, txn.zxid.to_u64());
+        let txn = Rc::new(convert::txn(txn, self.is_scripted));
+        self.report(CheckEvent::Proposed { txn, prev, applied: state.applied });
     }
 
     fn report_log_commands(&self, state: &mut State, member: &Member) {
-        let node = self.machine.node;
         for command in std::mem::take(&mut state.commands) {
             match command {
-                LogCommand::Entry(zxid, entry) => {
-                    let Some((_, prev)) = state.led.as_mut().filter(|led| zxid.epoch().to_u32() == led.0) else {
-                        continue;
-                    };
-                    if let (Some(operator), Some(list)) = (&self.operator, codec::members::read_config(&entry)) {
-                        operator.borrow_mut().on_proposed(list, Arc::clone(member.peer().config()));
-                    }
-                    self.report_proposal(&codec::txn::decode(&entry, Some(&entry)).expect("the entry is valid"), prev);
-                }
+                LogCommand::Entry(zxid, entry) => self.report_entry(zxid, &entry, state, member),
                 LogCommand::AdoptEpoch { epoch, is_state_new } => {
-                    let zxid = member.peer().history().last().to_u64();
-                    self.report(Report::Check(CheckEvent::AdoptsEpoch { member: node, epoch, zxid, is_state_new }));
+                    let last = member.peer().history().last().to_u64();
+                    let members = convert::members(member.peer().config());
+                    self.report(CheckEvent::AdoptsEpoch(Adoption { epoch, last, is_state_new, members }));
                 }
-                LogCommand::Truncate(zxid) => self.report(Report::Check(CheckEvent::Truncates { member: node, zxid })),
+                LogCommand::Truncate(last) => self.report(CheckEvent::Truncates(last)),
             }
+        }
+    }
+
+    fn report_entry(&self, zxid: ids::Zxid, entry: &Bytes, state: &mut State, member: &Member) {
+        let is_own = state.led.is_some_and(|(epoch, _)| zxid.epoch().to_u32() == epoch);
+        if is_own {
+            self.report_proposal(&codec::txn::decode(entry, Some(entry)).expect("the entry is valid"), state);
+        }
+        let Some(list) = codec::members::read_config(entry) else { return };
+        let committed = member.peer().config();
+        self.report(CheckEvent::LogsMembers { zxid: zxid.to_u64(), committed: committed.version() });
+        if let Some(operator) = self.operator.as_ref().filter(|_| is_own) {
+            operator.borrow_mut().on_proposed(list, Arc::clone(committed));
+        }
+    }
+
+    fn report_vote(&self, state: &mut State, member: &Member) {
+        let peer = member.peer();
+        let was_looking = std::mem::replace(&mut state.is_looking, peer.is_looking());
+        if peer.is_looking() && !was_looking && !peer.is_damaged() && !self.may_be_damaged {
+            self.report(CheckEvent::Votes { last: peer.history().last().to_u64() });
         }
     }
 
@@ -182,10 +194,14 @@ impl ServerMonitor {
         if state.is_serving {
             self.backup.offer(&replica.tree().borrow());
         }
+        if let Some(member) = replica.member() {
+            self.report_log_commands(&mut state, member);
+            self.report_vote(&mut state, member);
+        }
+        state.applied = state.position.zxid;
         let Some(member) = replica.member() else { return };
         let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
         assert!(!takes_part || !state.is_tree_discarded, "a member votes or keeps clients without a tree");
-        self.report_log_commands(&mut state, member);
         self.operator.iter().for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
         match state.divergence {
             Divergence::Planned if state.is_serving => {
@@ -237,16 +253,17 @@ impl Monitor for ServerMonitor {
         if is_damaged {
             assert!(self.may_be_damaged, "promises: n{member} found its data damaged, although nothing damaged it");
             self.state.borrow_mut().divergence = Divergence::Happened;
-            return self.report(Report::Check(CheckEvent::FoundDamage { member }));
+            return self.report(CheckEvent::FoundDamage);
         }
-        let (zxid, accepted, current) = (tree.last_zxid().to_u64(), epochs.accepted.to_u32(), epochs.current.to_u32());
-        let memory = DurableState { accepted, current, zxid, states: generation };
-        self.report(Report::Check(CheckEvent::Recovered { member, memory }));
+        let zxid = tree.last_zxid().to_u64();
+        let epochs = files::Epochs { accepted: epochs.accepted.to_u32(), current: epochs.current.to_u32(), generation };
+        self.report(CheckEvent::Recovered(Stored { epochs, last: zxid }));
         if self.is_standalone {
             let state = &mut *self.state.borrow_mut();
-            (state.is_serving, state.led) = (true, Some((current, zxid)));
-            self.report(Report::ReusesZxids(zxid));
-            self.report(Report::Serving { zxid, tree: tree.digest(), leads: Some(current) });
+            state.is_serving = true;
+            state.led = Some((epochs.current, zxid));
+            self.report(CheckEvent::ReusesZxids(zxid));
+            self.report(CheckEvent::Serving { position: state.position, epoch: epochs.current, leads: true });
         }
         if zxid > 0 && self.machine.random_below(100) < self.divergence_percent {
             self.state.borrow_mut().divergence = Divergence::Planned;
@@ -288,19 +305,13 @@ impl Monitor for ServerMonitor {
 
     fn on_applied(&self, txn: &Txn, tree: &Tree) {
         assert_eq!(tree.last_zxid(), txn.zxid, "identical history: a frontend's tree is at another transaction");
-        if let (TxnOp::Create(_), limit @ 1..) = (&txn.op, self.data_limit_bytes) {
-            // Each member stores its own member list, whose changes are never rejected.
-            let list_len = tree.get(CONFIG).map_or(0, |node| node.stat().data_length as u64);
-            assert!(tree.memory_bytes() <= limit * 11 / 10 + 2 * list_len, "data limit: a create has exceeded it");
-        }
         self.state.borrow().check_digest(tree);
     }
 
     fn on_appended(&self, txn: &Txn) {
-        self.state.borrow().check_log_is_open();
-        if let Some((_, prev)) = &mut self.state.borrow_mut().led {
-            self.report_proposal(txn, prev);
-        }
+        let state = &mut *self.state.borrow_mut();
+        state.check_log_is_open();
+        self.report_proposal(txn, state);
     }
 
     fn on_log_command(&self, command: &ToLog) {
@@ -325,13 +336,11 @@ impl Monitor for ServerMonitor {
     fn on_announced(&self, txn: &Txn) {
         let state = &mut *self.state.borrow_mut();
         // The transaction of a rejected request has no digest, and changes nothing.
-        let (zxid, digest) = (txn.zxid.to_u64(), txn.digest.unwrap_or(state.position.1));
-        state.position = (zxid, digest);
-        state.digests.insert(zxid, digest);
-        self.report(Report::Applied {
-            txn: self.summarize(txn, digest),
-            is_standing: state.is_serving || state.is_suspended,
-        });
+        let position = Position { zxid: txn.zxid.to_u64(), digest: txn.digest.unwrap_or(state.position.digest) };
+        state.position = position;
+        state.digests.insert(position.zxid, position.digest);
+        let is_committed = state.is_serving || state.is_suspended;
+        self.report(CheckEvent::Applied { position, payload: convert::payload(txn), is_committed });
     }
 
     fn on_broadcast(&self, message: &ToFrontend) {
@@ -343,19 +352,29 @@ impl Monitor for ServerMonitor {
             _ => return,
         };
         assert!(mode == Mode::Idle || !state.is_tree_discarded, "a member serves as {mode:?} without a tree");
+        assert!(
+            mode != Mode::ReadOnly || state.divergence != Divergence::Happened,
+            "read-only: a damaged member serves"
+        );
         (state.is_serving, state.is_suspended) = (!matches!(mode, Mode::Idle | Mode::ReadOnly), is_suspended);
-        let ((zxid, tree), leads) = (state.position, (mode == Mode::Leader).then_some(state.epoch));
-        state.led = leads.map(|epoch| (epoch, zxid)).or(state.led);
-        self.report(if state.is_serving { Report::Serving { zxid, tree, leads } } else { Report::Idle });
+        let (position, epoch, leads) = (state.position, state.epoch, mode == Mode::Leader);
+        if leads {
+            state.led = Some((epoch, position.zxid));
+        }
+        self.report(if state.is_serving { CheckEvent::Serving { position, epoch, leads } } else { CheckEvent::Idle });
     }
 
     fn on_tree_replaced(&self, tree: &Tree) {
-        let (zxid, tree) = (tree.last_zxid().to_u64(), tree.digest());
+        let position = convert::position(tree);
         let state = &mut *self.state.borrow_mut();
-        state.position = (zxid, tree);
+        state.position = position;
+        state.applied = position.zxid;
         state.is_tree_discarded = false;
-        state.digests.insert(zxid, tree);
-        self.report(Report::StateLoaded { zxid, tree });
+        state.digests.insert(position.zxid, position.digest);
+        self.report(CheckEvent::Loaded(position));
+        if !self.is_scripted {
+            self.report(CheckEvent::Contents(convert::contents(tree)));
+        }
     }
 }
 

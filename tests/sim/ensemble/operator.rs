@@ -25,7 +25,7 @@ use zab::change::MembershipChange;
 use zab::config::EnsembleConfig;
 use zab::electorate::Electorate;
 
-use super::line;
+use super::{PORT_SHIFT, QUORUM_PORT, line};
 use crate::disk::SimDisk;
 use crate::network::NodeId;
 
@@ -45,6 +45,8 @@ pub struct Operator {
     /// For each server whose list was edited to add it again: the version that was in effect then. An edit replaces the
     /// lists in the data.
     edited_at: BTreeMap<NodeId, u64>,
+    /// Whether a member has had other ports than its first ones.
+    has_moved: bool,
     /// An injected bug: servers lose the committed configuration in their data at each start.
     pub trusts_configuration: bool,
     /// The percentage of restarts in which a server gets its first configuration again.
@@ -79,6 +81,7 @@ impl Operator {
             bases: BTreeMap::new(),
             first: BTreeMap::new(),
             edited_at: BTreeMap::new(),
+            has_moved: false,
             trusts_configuration: false,
             stale_percent: 50,
             replace_percent: 60,
@@ -138,6 +141,7 @@ impl Operator {
 
     /// Records that a leader has proposed a configuration while `base` was committed.
     pub fn on_proposed(&mut self, config: EnsembleConfig, base: Arc<EnsembleConfig>) {
+        self.has_moved |= config.to_text().contains(&format!(":{}:", QUORUM_PORT + PORT_SHIFT));
         self.bases.insert(config.version(), base);
         self.proposed.push(config);
     }
@@ -171,6 +175,11 @@ impl Operator {
         if peer.is_looking() {
             self.check_electorate(node, peer.electorate());
         }
+    }
+
+    /// Returns whether a server may have missed a change of ports, and so cannot find the others without an edit of its list.
+    pub fn may_have_missed_move(&self, node: NodeId) -> bool {
+        self.has_moved && self.files.get(&node).is_some_and(|file| file.version() < self.current.version())
     }
 
     /// Records that a server has saved a configuration in its file.

@@ -11,24 +11,21 @@ use std::sync::Arc;
 
 use support::random::Random;
 
-use super::trial::EnsembleTrial;
-use super::{Process, Report, Setup, log_capture, voters};
-use crate::check::Change;
+use super::trial::{EnsembleTrial, RunParams};
+use super::{Process, Report, voters};
+use crate::check::event::{Change, CheckEvent};
 use crate::faults::{FaultPlan, Profile};
-use crate::network::{NetworkQuality, NodeId};
+use crate::network::NodeId;
 use crate::run::{Outcome, Trial};
-use crate::schedule::{Micros, SECOND};
+use crate::schedule::Micros;
 use crate::trace::Detail;
-use crate::world::{Checker, World, WorldConfig};
+use crate::world::Checker;
 use crowd::Burst;
 
 const SERVERS: usize = 3;
 
 /// The time for a unit of work, which is 20 to 50 times the real one.
 const UNIT_COST: Micros = 20;
-
-/// The time within which the run must end.
-const BOUND: Micros = 60 * SECOND;
 
 /// Runs ensembles under bursts of work. Even seeds expire sessions, and odd seeds restore watches.
 #[derive(Clone, Copy, Debug)]
@@ -40,9 +37,8 @@ impl Trial for OverloadTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        log_capture::fail_on_protocol_violation();
         let mut random = Random::new(seed);
-        let mut drawn = EnsembleTrial { profile: Profile::Calm }.draw(&mut random).setup;
+        let mut params = EnsembleTrial { profile: Profile::Calm }.draw(&mut random);
         let burst = match seed % 2 {
             0 => Burst::Expiry { sessions: 100 + random.below(50), ephemerals: 200 + random.below(100) },
             _ => Burst::Rewatch {
@@ -51,27 +47,28 @@ impl Trial for OverloadTrial {
                 server: random.below(SERVERS),
             },
         };
-        ["testingonly.initialZxid=0", "snapCount=1000"].into_iter().for_each(|line| drawn.deployment.set(line));
-        drawn.deployment.is_standalone = false;
+        let setup = &mut params.setup;
+        setup.servers = SERVERS;
+        setup.config = Arc::new(voters(SERVERS));
+        setup.unit_cost = UNIT_COST;
+        setup.burst = Some(burst);
+        let deployment = &mut setup.deployment;
+        deployment.set("testingonly.initialZxid=0");
+        deployment.set("snapCount=1000");
+        deployment.is_standalone = false;
         // The watches of a client are restored in one request.
-        (drawn.deployment.request_len_max, drawn.deployment.segment_kib) = (128 << 10, 1024);
-        let setup = Setup {
-            servers: SERVERS,
-            config: Arc::new(voters(SERVERS)),
-            unit_cost: UNIT_COST,
-            burst: Some(burst),
-            ..drawn
-        };
-        let (nodes, quality) = (SERVERS + 1, NetworkQuality::LOCAL);
-        let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
-        let mut checker = OverloadChecker { left: [burst.sessions(); SERVERS], has_begun: false };
-        Outcome { result: world.run(&mut checker, BOUND), trace: world.into_trace() }
+        deployment.request_len_max = 128 << 10;
+        deployment.segment_kib = 1024;
+        let added = OverloadChecker { open: burst.sessions(), has_begun: false };
+        let params = RunParams { nodes: SERVERS + 1, ..params };
+        let (mut world, mut checker) = params.start(Profile::Calm, (seed, plan, detail), added);
+        Outcome { result: checker.run(&mut world), trace: world.into_trace() }
     }
 }
 
 struct OverloadChecker {
-    /// For each server, the number of sessions that it has not closed yet.
-    left: [usize; SERVERS],
+    /// The number of sessions that the leader has not closed yet.
+    open: usize,
     /// Whether a session has been opened. The first election is over by then.
     has_begun: bool,
 }
@@ -79,11 +76,11 @@ struct OverloadChecker {
 impl Checker<Process> for OverloadChecker {
     fn on_report(&mut self, _at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         match report {
-            Report::Applied { txn, .. } => {
+            Report::Check(CheckEvent::Proposed { txn, .. }) => {
                 self.has_begun = true;
-                self.left[node] -= usize::from(matches!(txn.change, Change::SessionEnds(_)));
+                self.open -= usize::from(matches!(txn.change, Change::CloseSession { .. }));
             }
-            Report::Idle | Report::Serving { .. } if self.has_begun => {
+            Report::Check(CheckEvent::Idle | CheckEvent::Serving { .. }) if self.has_begun => {
                 return Err(format!("overload: n{node} lost its leader or its followers, although nothing failed"));
             }
             _ => {}
@@ -92,10 +89,10 @@ impl Checker<Process> for OverloadChecker {
     }
 
     fn is_done(&self) -> bool {
-        self.left == [0; SERVERS]
+        self.open == 0
     }
 
     fn missing(&self) -> String {
-        format!("overload: the servers still have {:?} sessions", self.left)
+        format!("overload: the servers still have {} sessions", self.open)
     }
 }

@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use runtime::environment::Environment as _;
@@ -13,7 +14,8 @@ use support::random::Random;
 use super::machine::sockets::{SocketId, SocketOp};
 use super::machine::threads::Threads;
 use super::machine::{Machine, Output};
-use super::{Process, Report, Setup, log_capture};
+use super::{Process, Report, Setup, address_of, log_capture};
+use crate::check::event::CheckEvent;
 use crate::faults::Fault;
 use crate::network::NodeId;
 use crate::schedule::Micros;
@@ -22,6 +24,8 @@ use crate::world::{Context, Event};
 
 /// Sees what a program does on the network.
 pub trait Tap {
+    /// The program's threads have run, and their outputs follow.
+    fn after_threads(&mut self, _context: &mut Context<'_, Process>) {}
     /// The program starts to connect to a port of a node.
     fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16);
     /// The program sends bytes. Returns those that enter the network.
@@ -80,13 +84,16 @@ impl Program {
         let sockets = &mut *self.machine.sockets.borrow_mut();
         match event {
             Event::Timer { token } => _ = self.timer.take_if(|timer| *timer == token),
-            Event::Accepted { conn, from, port } => match sockets.on_accepted(from, conn, port) {
-                Some(socket) => {
-                    self.streams.insert(socket, conn);
-                    self.sockets.insert(conn, socket);
+            Event::Accepted { conn, from, port } => {
+                let [from, own] = [from, context.id()].map(|node| address_of(node, context.subnets()[node]));
+                match sockets.on_accepted(from, conn, SocketAddr::new(own, port)) {
+                    Some(socket) => {
+                        self.streams.insert(socket, conn);
+                        self.sockets.insert(conn, socket);
+                    }
+                    None => context.abort(conn),
                 }
-                None => context.abort(conn),
-            },
+            }
             Event::Opened { conn } => self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_opened(*id)),
             Event::Bytes { conn, bytes } => {
                 self.sockets.get(&conn).into_iter().for_each(|id| sockets.on_bytes(*id, &bytes));
@@ -105,12 +112,18 @@ impl Program {
     pub fn run(&mut self, tap: &mut impl Tap, context: &mut Context<'_, Process>) {
         let now = context.steady();
         self.machine.set_clocks(now, context.wall_ms());
+        self.machine.set_subnets(context.subnets());
         let mut next = None;
         let mut run = || next = self.machine.enter(|| self.threads.run(&self.machine, now));
         if context.wants_notes() {
             log_capture::capture(run).into_iter().for_each(|line| context.note(|| line));
         } else {
             run();
+        }
+        tap.after_threads(context);
+        let lines = log_capture::take_line_count();
+        if lines > 0 {
+            context.report(Report::Check(CheckEvent::Logged(lines)));
         }
         for output in self.machine.take_outputs() {
             match output {
@@ -138,12 +151,14 @@ impl Program {
                 self.streams.insert(socket, stream);
                 self.sockets.insert(stream, socket);
                 tap.on_dial(stream, node, port);
+                context.report(Report::Check(CheckEvent::Dialed));
             }
             SocketOp::Send(socket, bytes) => {
                 let stream = self.streams[&socket];
                 let bytes = tap.on_send(stream, bytes, context);
                 context.send(stream, bytes);
             }
+            SocketOp::ShutDown(socket) => context.shut_down(self.streams[&socket]),
             SocketOp::Close(socket) => self.forget(socket, tap).into_iter().for_each(|stream| context.close(stream)),
             SocketOp::Abort(socket) => self.forget(socket, tap).into_iter().for_each(|stream| context.abort(stream)),
         }

@@ -3,14 +3,17 @@
 
 use proto::quorum::{Decoder, Limits, RawPacket, kind};
 
-use crate::check::CheckEvent;
+use crate::check::event::{CheckEvent, Promise};
+use crate::model::Zxid;
 use crate::network::NodeId;
 
 const LIMITS: Limits = Limits { data_len_max: 1 << 20 };
+/// What ACKEPOCH has instead of the current epoch, if the learner repeats a promise.
+const NO_EPOCH: [u8; 4] = (-1_i32).to_be_bytes();
 
 /// Decodes the traffic on one connection between a learner and its leader.
 pub struct QuorumTap {
-    member: NodeId,
+    leader: NodeId,
     from_learner: Packets,
     /// Decoded only until the leader has announced its epoch.
     from_leader: Packets,
@@ -20,6 +23,8 @@ pub struct QuorumTap {
     /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise is never
     /// counted, and is left out.
     pub has_abstained: bool,
+    /// Whether the learner has acknowledged anything, which it first does for the epoch.
+    pub has_adopted: bool,
 }
 
 /// Splits a stream into packets.
@@ -42,15 +47,16 @@ impl Packets {
 }
 
 impl QuorumTap {
-    /// Creates a tap for the learner `member`.
-    pub fn new(member: NodeId) -> QuorumTap {
+    /// Creates a tap for a connection to `leader`.
+    pub fn new(leader: NodeId) -> QuorumTap {
         QuorumTap {
-            member,
+            leader,
             from_learner: Packets::new(),
             from_leader: Packets::new(),
             epoch: None,
             accepted: 0,
             has_abstained: false,
+            has_adopted: false,
         }
     }
 
@@ -78,9 +84,20 @@ impl QuorumTap {
                 kind::ACK_EPOCH => {
                     let epoch = self.epoch.expect("the leader has announced its epoch");
                     self.has_abstained = packet.zxid == 0 && epoch > self.accepted;
-                    promises.push(CheckEvent::Promised { member: self.member, epoch });
+                    let is_new = packet.data.is_some_and(|current| *current != NO_EPOCH);
+                    promises.push(CheckEvent::Promised(Promise {
+                        epoch,
+                        leader: self.leader,
+                        last: packet.zxid as Zxid,
+                        is_new,
+                    }));
                 }
-                kind::ACK => promises.push(CheckEvent::Acknowledged { member: self.member, zxid: packet.zxid as u64 }),
+                kind::ACK => {
+                    self.has_adopted = true;
+                    promises.push(CheckEvent::Acknowledged(packet.zxid as Zxid));
+                }
+                // Only the id of a round is negative.
+                kind::PING if packet.zxid < 0 => promises.push(CheckEvent::Confirms),
                 _ => {}
             }
         }

@@ -18,6 +18,7 @@ use tree::tree::Tree;
 
 use super::Report;
 use super::machine::{self, SimHost};
+use crate::check::event::CheckEvent;
 use crate::faults::Remedy;
 
 /// How long the operator takes to react. By then, clients have received the last replies of the lost members.
@@ -60,7 +61,7 @@ pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
         Remedy::Restore => restore(&config, &backup).await,
     };
     let kept = kept.unwrap_or_else(|error| panic!("exits: {remedy:?} failed: {}", with_cause(&error)));
-    machine::report(Report::Rewound(kept.to_u64()));
+    machine::report(Report::Check(CheckEvent::Rewound(kept.to_u64())));
     format!("{remedy:?} is done")
 }
 

@@ -22,11 +22,12 @@ use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::QuorumTap;
-use super::{Process, QUORUM_PORT, Report, Setup, remedy};
-use crate::check::CheckEvent;
+use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, Setup, remedy};
+use crate::check::event::CheckEvent;
 use crate::faults::Fault;
+use crate::files::{FileReader, OnDisk};
 use crate::network::{NodeId, contains};
-use crate::stream::StreamId;
+use crate::stream::{CloseCause, StreamId};
 use crate::world::{Context, Event};
 
 /// The reason for the exit of a server that was asked to stop.
@@ -36,14 +37,17 @@ pub const STOPPED: &str = "stopped";
 pub struct Server {
     program: Program,
     stop: Stop,
-    wires: Wires,
+    watch: Watch,
+    sync_break_percent: usize,
 }
 
-/// Follows the server's connections to its leaders.
-struct Wires {
-    node: NodeId,
+/// Follows the server's files, and its connections to its leaders.
+struct Watch {
     monitor: Rc<ServerMonitor>,
     taps: BTreeMap<StreamId, QuorumTap>,
+    files: FileReader,
+    /// The disk's steps at the last reading, and the result.
+    last_read: Option<(u64, OnDisk)>,
 }
 
 impl Server {
@@ -72,7 +76,8 @@ impl Server {
             }
         };
         let monitor = Rc::new(ServerMonitor::new(Rc::clone(program.machine()), setup));
-        let mut server = Server { program, stop, wires: Wires { node: context.id(), monitor, taps: BTreeMap::new() } };
+        let watch = Watch { monitor, taps: BTreeMap::new(), files: FileReader::new(&data_dir), last_read: None };
+        let mut server = Server { program, stop, watch, sync_break_percent: setup.sync_break_percent };
         server.run(context);
         server
     }
@@ -85,7 +90,7 @@ impl Server {
         let (member, disk) = (context.id(), context.disk().clone());
         let start = operator.borrow_mut().start(member, &disk, context.random());
         if start.is_replaced {
-            context.report(Report::Check(CheckEvent::Restarted { member, is_wiped: true }));
+            context.report(Report::Check(CheckEvent::Wiped));
         }
         context.note(|| format!("starts in {} with {:?}", start.data_dir.display(), start.config.to_text()));
         start
@@ -93,53 +98,74 @@ impl Server {
 
     /// Calls `look` with the replica's tree. Returns `None` if recovery has not finished.
     pub fn inspect<R>(&self, look: impl FnOnce(&Tree) -> R) -> Option<R> {
-        self.wires.monitor.tree().map(|tree| look(&tree.borrow()))
+        self.watch.monitor.tree().map(|tree| look(&tree.borrow()))
     }
 
     /// Returns whether the server has found its data damaged, and has not healed.
     pub fn is_damaged(&self) -> bool {
-        self.wires.monitor.is_damaged()
+        self.watch.monitor.is_damaged()
     }
 
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
+        let mut joining = None;
         if let Event::Bytes { conn, bytes } = &event
-            && let Some(tap) = self.wires.taps.get_mut(conn)
+            && let Some(tap) = self.watch.taps.get_mut(conn)
         {
             tap.on_leader_bytes(bytes);
+            joining = Some(*conn).filter(|_| !tap.has_adopted && !context.is_quiet());
         }
         self.program.deliver(event, context);
         self.run(context);
+        // A planned fault would rarely hit these moments.
+        if let Some(conn) = joining.filter(|_| context.random().chance(self.sync_break_percent)) {
+            context.note(|| format!("FAULT the connection c{} breaks", conn.0));
+            context.abort(conn);
+            self.program.deliver(Event::Closed { conn, why: CloseCause::Reset }, context);
+            self.run(context);
+        }
     }
 
     /// Begins or ends a fault. It takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
             Fault::Stop { .. } => _ = self.stop.set(StopReason::Signal("SIGTERM")),
-            Fault::CorruptTree { .. } => self.wires.monitor.set_tree_corrupt(begins),
+            Fault::CorruptTree { .. } => self.watch.monitor.set_tree_corrupt(begins),
             _ => {}
         }
         self.program.on_fault(fault, begins, context);
     }
 
     fn run(&mut self, context: &mut Context<'_, Process>) {
-        server::monitor::set(Some(Rc::clone(&self.wires.monitor) as _));
-        server::executor::turn::inspector::set(Some(Rc::clone(&self.wires.monitor) as _));
-        self.program.run(&mut self.wires, context);
+        server::monitor::set(Some(Rc::clone(&self.watch.monitor) as _));
+        server::executor::turn::inspector::set(Some(Rc::clone(&self.watch.monitor) as _));
+        self.program.run(&mut self.watch, context);
     }
 }
 
 async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> Result<(), String> {
     // A real server creates the directory when it locks it.
     SimHost::disk().create_dir(&DataPaths::new(&config).base).await.map_err(|error| error.to_string())?;
+    SimHost::disk().wait_for_orphans().await;
     let context = ExecutorContext::new(config, added, &plan, stop).map_err(|error| with_cause(&error))?;
     run_executors::<SimHost>(&plan, context, &ThreadDump::default()).await.map_err(|error| with_cause(&error))
 }
 
-impl Tap for Wires {
-    fn on_dial(&mut self, stream: StreamId, _node: NodeId, port: u16) {
-        if port == QUORUM_PORT {
-            self.taps.insert(stream, QuorumTap::new(self.node));
+impl Tap for Watch {
+    fn after_threads(&mut self, context: &mut Context<'_, Process>) {
+        let steps = context.disk().steps();
+        if self.last_read.is_some_and(|(read_at, _)| read_at == steps) {
+            return;
+        }
+        let on_disk = self.files.read(context.disk().mem());
+        if self.last_read.replace((steps, on_disk)).is_none_or(|(_, before)| before != on_disk) {
+            context.report(Report::Check(CheckEvent::OnDisk(on_disk)));
+        }
+    }
+
+    fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16) {
+        if [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port) {
+            self.taps.insert(stream, QuorumTap::new(node));
         }
     }
 

@@ -1,15 +1,21 @@
-//! Damage to a server's snapshots and log.
+//! Damage to a server's snapshots, log and epochs.
 //!
-//! Invariant: a server can detect the damage, or does not need the damaged part. The end of a log is therefore only lost
-//! with all of it: damage there looks like a write that a crash has interrupted. A member that has never joined an
+//! Invariant: a server can detect the damage, or does not need the damaged part. The last batches of a log are therefore only
+//! lost with all of it: damage there looks like a write that a crash has interrupted. A member that has never joined an
 //! ensemble is spared, because it leaves damage to the operator: its data may exist nowhere else.
 
 use std::path::{Path, PathBuf};
 
-use data_dir::recovery::epochs::EpochRecord;
 use storage::MemDisk;
+use storage::disk::BLOCK;
 use support::random::Random;
 
+use crate::files::{self, Segment};
+
+/// The number of batches at the end of a log that are spared. The last one may be torn, and then proves nothing.
+const TAIL_BATCHES: usize = 2;
+/// The number of batches before those among which one is damaged.
+const RECENT_BATCHES: usize = 20;
 /// The number of segments at the end of a log that may hold its last batch. The very last one can still be empty.
 const TAIL_SEGMENTS: usize = 2;
 
@@ -18,8 +24,16 @@ const TAIL_SEGMENTS: usize = 2;
 pub enum Damage {
     /// A byte of a snapshot or segment changes.
     WrongByte(u16, u32),
+    /// A byte changes in one of the newest batches of the log.
+    WrongRecentByte(u16, u32),
+    /// A byte changes in one slot of the epochs.
+    WrongSlot(bool),
+    /// A byte changes in the newest snapshot, if an older one can replace it.
+    WrongNewestSnapshot(u32),
     /// A snapshot or segment is deleted.
     DeletedFile(u16),
+    /// The segment before the newest one is deleted.
+    DeletedRecentSegment,
     /// All segments are deleted.
     DeletedLog,
 }
@@ -27,11 +41,32 @@ pub enum Damage {
 impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
-        match random.below(if is_down { 4 } else { 3 }) {
-            0 | 1 => Damage::WrongByte(random.bits() as u16, random.bits() as u32),
-            2 => Damage::DeletedFile(random.bits() as u16),
+        match random.below(if is_down { 7 } else { 6 }) {
+            0..3 => Damage::draw_wrong_byte(random),
+            3 | 4 => Damage::DeletedFile(random.bits() as u16),
+            5 => Damage::DeletedRecentSegment,
             _ => Damage::DeletedLog,
         }
+    }
+
+    /// Draws damage that the scrubber finds.
+    pub fn draw_wrong_byte(random: &mut Random) -> Damage {
+        let (choice, offset) = (random.bits() as u16, random.bits() as u32);
+        if random.chance(50) { Damage::WrongByte(choice, offset) } else { Damage::WrongRecentByte(choice, offset) }
+    }
+
+    /// Draws damage despite which a server that is down recovers all its data.
+    pub fn draw_harmless(random: &mut Random) -> Damage {
+        if random.chance(30) {
+            Damage::WrongSlot(random.chance(50))
+        } else {
+            Damage::WrongNewestSnapshot(random.bits() as u32)
+        }
+    }
+
+    /// Returns whether it is of that kind.
+    pub fn is_harmless(self) -> bool {
+        matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot(_))
     }
 
     /// Damages `disk`. Returns the files that were changed or deleted, of which there may be none.
@@ -39,33 +74,85 @@ impl Damage {
         if !has_adopted_epoch(disk) {
             return Vec::new();
         }
-        let segments = files(disk, "segment");
-        let hit = match self {
-            Damage::DeletedLog => segments,
-            Damage::WrongByte(file, _) | Damage::DeletedFile(file) => {
-                let in_directory = |run: &[PathBuf]| run[..run.len().saturating_sub(TAIL_SEGMENTS)].to_vec();
-                let old = segments.chunk_by(|one, other| one.parent() == other.parent()).flat_map(in_directory);
-                let candidates: Vec<PathBuf> = old.chain(files(disk, "snapshot")).collect();
-                candidates.get(usize::from(file) % candidates.len().max(1)).cloned().into_iter().collect()
-            }
+        let changed = match self {
+            Damage::DeletedLog => return delete(disk, files(disk, "segment")),
+            Damage::DeletedFile(file) => return delete(disk, Vec::from_iter(old_file(disk, file))),
+            Damage::DeletedRecentSegment => return delete(disk, Vec::from_iter(recent_segment(disk))),
+            Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| (path, offset as usize)),
+            Damage::WrongRecentByte(batch, offset) => recent_byte(disk, batch, offset),
+            Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| (path, offset as usize)),
+            Damage::WrongSlot(is_second) => redundant_slot(disk, is_second),
         };
-        for path in &hit {
-            match self {
-                Damage::WrongByte(_, offset) => disk.corrupt(path, |bytes| {
-                    let offset = offset as usize % bytes.len();
-                    bytes[offset] ^= 0x55;
-                }),
-                Damage::DeletedFile(_) | Damage::DeletedLog => disk.remove_unrecorded(path),
-            }
-        }
-        hit
+        let Some((path, offset)) = changed else { return Vec::new() };
+        disk.corrupt(&path, |bytes| {
+            let offset = offset % bytes.len();
+            bytes[offset] ^= 0x55;
+        });
+        vec![path]
     }
 }
 
 /// Returns whether the member with this disk has ever joined an ensemble.
 pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
-    let read = |path: PathBuf| EpochRecord::decode(&storage::register::peek(disk, &path).ok()??).ok();
-    files(disk, "epochs").into_iter().filter_map(read).any(|record| record.epochs.current.to_u32() > 0)
+    let read = |path: PathBuf| files::read_epochs(&disk.bytes(&path)?);
+    files(disk, "epochs").into_iter().filter_map(read).any(|epochs| epochs.current > 0)
+}
+
+fn delete(disk: &MemDisk, paths: Vec<PathBuf>) -> Vec<PathBuf> {
+    for path in &paths {
+        disk.remove_unrecorded(path);
+    }
+    paths
+}
+
+/// Selects a snapshot, or a segment that cannot hold the end of its log.
+fn old_file(disk: &MemDisk, choice: u16) -> Option<PathBuf> {
+    let segments = files(disk, "segment");
+    let logs = segments.chunk_by(|one, other| one.parent() == other.parent());
+    let old = logs.flat_map(|log| &log[..log.len().saturating_sub(TAIL_SEGMENTS)]);
+    let candidates: Vec<PathBuf> = old.cloned().chain(files(disk, "snapshot")).collect();
+    candidates.get(usize::from(choice) % candidates.len().max(1)).cloned()
+}
+
+/// Selects the last but one of the segments in use, if the last one has enough batches to prove that it was durable.
+fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
+    let with_batches = |path: PathBuf| {
+        let batches = Segment::open(&disk.bytes(&path)?)?.batches().count();
+        Some((path, batches))
+    };
+    let mut in_use = files(disk, "segment").into_iter().rev().filter_map(with_batches);
+    in_use.next().filter(|(_, batches)| *batches > TAIL_BATCHES)?;
+    in_use.next().map(|(path, _)| path)
+}
+
+/// Selects the newest snapshot, if its directory has an older one. The log is kept from the oldest one on.
+fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
+    match &files(disk, "snapshot")[..] {
+        [first, .., newest] if first.parent() == newest.parent() => Some(newest.clone()),
+        _ => None,
+    }
+}
+
+/// Selects a byte of a batch in the newest segment that is in use.
+fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usize)> {
+    let (path, batches) = files(disk, "segment").into_iter().rev().find_map(|path| {
+        let bytes = disk.bytes(&path)?;
+        let batches: Vec<_> = Segment::open(&bytes)?.batches().collect();
+        Some((path, batches))
+    })?;
+    let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
+    // Only recent batches are not covered by a snapshot.
+    let batch = candidates.iter().rev().nth(usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES))?;
+    Some((path, batch.start + offset as usize % batch.len()))
+}
+
+/// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.
+fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
+    let path = files(disk, "epochs").into_iter().find(|path| path.extension().is_none())?;
+    let bytes = disk.bytes(&path)?;
+    let (first, second) = bytes.split_at_checked(BLOCK)?;
+    let is_redundant = files::read_epochs(first)? == files::read_epochs(second)?;
+    is_redundant.then_some((path, usize::from(is_second) * BLOCK + files::SLOT_VALUE_AT + 1))
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.

@@ -3,7 +3,8 @@
 use support::random::Random;
 
 use super::{
-    Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, failovers, isolation, rolling, wipes,
+    Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, failovers, isolation, lasting, rolling,
+    wipes,
 };
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
@@ -41,9 +42,10 @@ enum Kind {
     Stall,
     Stop,
     NoDns,
+    NewAddress,
 }
 
-const KINDS: [Kind; 15] = [
+const KINDS: [Kind; 16] = [
     Kind::Crash,
     Kind::Pause,
     Kind::OneWay,
@@ -59,26 +61,28 @@ const KINDS: [Kind; 15] = [
     Kind::Stall,
     Kind::Stop,
     Kind::NoDns,
+    Kind::NewAddress,
 ];
 
 /// The threads that can stall. An executor is named after its roles.
 const THREADS: [&str; 6] = ["replica", "replica", "link", "log", "serve", "heartbeat"];
 
 /// Returns the relative frequency of each kind in a profile, in the order of [`KINDS`].
-fn weights(profile: Profile) -> [u32; 15] {
+fn weights(profile: Profile) -> [u32; 16] {
     match profile {
         Profile::Calm
         | Profile::Elections
         | Profile::Failovers
         | Profile::Isolation
         | Profile::Wipes
-        | Profile::Rolling => [0; 15],
-        Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0, 1, 4, 0],
-        Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 2],
-        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 4, 4, 2, 0, 0, 0, 1, 0],
-        Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5, 6, 1, 0],
-        Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0, 1, 2, 1],
-        Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2, 4, 3, 1],
+        | Profile::Rolling
+        | Profile::Lasting => [0; 16],
+        Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0, 1, 4, 0, 1],
+        Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 2, 2],
+        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 4, 4, 2, 0, 0, 0, 1, 0, 0],
+        Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5, 6, 1, 0, 0],
+        Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0, 1, 2, 1, 1],
+        Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2, 4, 3, 1, 1],
     }
 }
 
@@ -101,6 +105,7 @@ impl FaultPlan {
             Profile::Isolation => Some(isolation::draw(random, shape)),
             Profile::Wipes => Some(wipes::draw(random, shape)),
             Profile::Rolling => Some(rolling::draw(random, shape)),
+            Profile::Lasting => Some(lasting::draw(random, shape)),
             _ => None,
         };
         if let Some(mut faults) = in_rounds {
@@ -134,6 +139,13 @@ impl FaultPlan {
             {
                 faults.extend(later_power_failure(random, shape, node, end));
             }
+            if let Fault::NewAddress { node } = fault
+                && random.chance(60)
+            {
+                // A container gets its new address when it restarts.
+                let fault = Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now };
+                faults.push(PlannedFault { begin, end, fault });
+            }
             faults.push(PlannedFault { begin, end, fault });
         }
         faults.sort_by_key(|planned| planned.begin);
@@ -156,6 +168,7 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
             Fault::StaleDns { node, target }
         }
         Kind::NoDns => Fault::NoDns { node: server },
+        Kind::NewAddress => Fault::NewAddress { node: server },
         Kind::OneWay => {
             let (from, to) = sets(random, shape.nodes);
             Fault::OneWay { from, to }

@@ -50,7 +50,22 @@ fn round(
             plan(begin, end, Fault::SlowDisk { node, times: 8 << random.below(5) });
         }
     }
-    let fault = match random.below(4) {
+    // A follower rejoins the same leader.
+    if random.chance(50) {
+        plan(
+            begin + random.bits() % (fails_at - begin),
+            end,
+            Fault::Break { one: failing, other: random.below(shape.servers) },
+        );
+    }
+    let fault = match random.below(5) {
+        // The leader cannot commit its proposals in time for a handover.
+        4 => {
+            for node in (0..shape.servers).filter(|node| *node != failing) {
+                plan(fails_at - (fails_at - begin) / 4, end, Fault::SlowDisk { node, times: 4096 });
+            }
+            Fault::Stop { node: failing }
+        }
         0 if late != failing => Fault::Break { one: failing, other: late },
         1 => Fault::Crash { node: failing, how: Crash::Power, when: CrashPoint::Now },
         _ => Fault::Crash { node: failing, how: Crash::Process, when: CrashPoint::Now },

@@ -3,17 +3,14 @@
 use super::trial::PaxosTrial;
 use super::*;
 use crate::faults::Profile;
-use crate::run::{Range, Trial, run_seeds};
+use crate::run::{Trial, assert_passes, first_failure};
 use crate::trace::Detail;
 
 #[test]
 fn members_agree_under_every_profile() {
     for profile in Profile::ALL {
         let trial = PaxosTrial { profile, bug: Bug::None };
-        let summary = run_seeds(&trial, &Range { first: 1, seeds: 60, jobs: 2 });
-        if let Some(failure) = summary.failure {
-            panic!("{} seed {}: {}\n{}", profile.name(), failure.seed, failure.message, failure.plan);
-        }
+        assert_passes(&trial, 1..=60);
     }
 }
 
@@ -56,13 +53,11 @@ fn every_bug_is_found() {
     let mut missed = Vec::new();
     for (bug, known_seed, seeds) in FOUND_WITHIN {
         let trial = PaxosTrial { profile: Profile::Crashes, bug };
-        let search = |first, seeds| run_seeds(&trial, &Range { first, seeds, jobs: 2 }).failure;
-        match search(known_seed, 1).or_else(|| search(1, seeds)) {
-            Some(failure) => {
-                let (seed, count) = (failure.seed, failure.plan.faults.len());
+        match first_failure(&trial, [known_seed].into_iter().chain(1..=seeds)) {
+            Some((seed, message)) => {
                 // Each bug must break agreement. A liveness failure would mean that it is not the intended bug.
-                assert!(failure.message.starts_with("agreement"), "{bug:?}, seed {seed}: {}", failure.message);
-                println!("{bug:?}: seed {seed}, {count} faults suffice: {}", failure.message);
+                assert!(message.starts_with("agreement"), "{bug:?}, seed {seed}: {message}");
+                println!("{bug:?}: seed {seed}: {message}");
             }
             None => missed.push(bug),
         }

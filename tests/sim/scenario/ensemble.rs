@@ -52,8 +52,6 @@ pub struct Settings<'a> {
     pub joiners: usize,
     /// `jute.maxbuffer`, if it is to be larger than a few KiB.
     pub request_len_max: Option<usize>,
-    /// Whether the last bytes before a close always arrive. Otherwise a reset can overtake a leader's handover.
-    pub has_half_close: bool,
 }
 
 impl<'a> Settings<'a> {
@@ -84,14 +82,11 @@ impl SimEnsemble {
 
     /// Creates servers that are not running.
     pub fn prepare(seed: Seed, voters: usize, settings: Settings<'_>) -> SimEnsemble {
-        log_capture::fail_on_protocol_violation();
+        log_capture::install();
         let setup = setup(&mut Random::new(seed.number), voters, settings);
         let (servers, quality, plan) = (setup.servers, NetworkQuality::LOCAL, FaultPlan::default());
         let config = WorldConfig { seed: seed.number, setup, nodes: servers + 1, quality, plan, detail: seed.detail };
-        let run = Rc::new(RefCell::new(Run { world: World::new(config), observer: Observer::new(servers) }));
-        if settings.has_half_close {
-            run.borrow_mut().world.enable_half_close();
-        }
+        let run = Rc::new(RefCell::new(Run { observer: Observer::new(&config), world: World::new(config) }));
         let mut ensemble = SimEnsemble { run, down: (0..servers).map(|_| None).collect() };
         ensemble.kill(&ensemble.all());
         // The script's own node boots meanwhile.

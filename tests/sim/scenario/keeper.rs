@@ -7,9 +7,8 @@ use support::wire::{Reader, Stat, Writer, code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::{SEEDS, Seed, for_seeds};
-use sim::ensemble::keeper::wire::{
-    CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, FLAGS_PATH, MULTI_END, REMOVE_RECURSIVE,
-};
+use sim::model::request::FLAGS_PATH;
+use sim::model::wire::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, MULTI_END, REMOVE_RECURSIVE};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
 
@@ -26,7 +25,7 @@ const MIDWAY: Micros = 30 * MILLI;
 type Op = (i32, Vec<u8>);
 
 fn settings() -> Settings<'static> {
-    Settings { has_half_close: true, ..Settings::with(&LINES) }
+    Settings::with(&LINES)
 }
 
 fn at(path: &str) -> Writer {

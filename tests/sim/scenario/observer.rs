@@ -1,12 +1,12 @@
 //! Follows what the servers of a scenario report, so that a script need not ask them or read their logs.
 
-use sim::check::CheckEvent;
+use sim::check::event::{Adoption, CheckEvent};
 use sim::ensemble::checker::EnsembleChecker;
-use sim::ensemble::{Process, Report};
-use sim::faults::Crash;
+use sim::ensemble::{Process, Report, Setup};
+use sim::faults::{Crash, Profile};
 use sim::network::NodeId;
 use sim::schedule::Micros;
-use sim::world::Checker;
+use sim::world::{Checker, WorldConfig};
 
 /// What a server has reported. The counts include its earlier processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,11 +37,11 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub fn new(servers: usize) -> Observer {
+    pub fn new(config: &WorldConfig<Setup>) -> Observer {
         Observer {
-            servers: vec![Status::default(); servers],
+            servers: vec![Status::default(); config.setup.servers],
             proposals: 0,
-            checker: Some(EnsembleChecker::new(servers, servers, 0)),
+            checker: Some(EnsembleChecker::new(config, Profile::Chaos, ())),
         }
     }
 }
@@ -57,13 +57,15 @@ impl Checker<Process> for Observer {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         let status = &mut self.servers[node];
         match &report {
-            Report::Serving { leads, .. } => status.set_role(true, leads.is_some()),
-            Report::Proposed { .. } => self.proposals += 1,
-            Report::Idle => status.set_role(false, false),
             Report::Exits(why) => status.exit = Some(why.clone()),
-            Report::Check(CheckEvent::AdoptsEpoch { is_state_new: true, .. }) => status.snapshots_adopted += 1,
-            Report::Check(CheckEvent::Promised { .. }) => status.promises += 1,
-            Report::Check(CheckEvent::FoundDamage { .. }) => status.damaged_starts += 1,
+            Report::Check(CheckEvent::Serving { leads, .. }) => status.set_role(true, *leads),
+            Report::Check(CheckEvent::Proposed { .. }) => self.proposals += 1,
+            Report::Check(CheckEvent::Idle) => status.set_role(false, false),
+            Report::Check(CheckEvent::AdoptsEpoch(Adoption { is_state_new: true, .. })) => {
+                status.snapshots_adopted += 1
+            }
+            Report::Check(CheckEvent::Promised(_)) => status.promises += 1,
+            Report::Check(CheckEvent::FoundDamage) => status.damaged_starts += 1,
             _ => {}
         }
         self.checker.as_mut().map_or(Ok(()), |checker| checker.on_report(at, node, report))

@@ -103,6 +103,10 @@ fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write(
     for lines in [["forceSync=yes"], ["forceSync=no"]] {
         for_seeds(SEEDS, |seed| {
             let mut server = SimEnsemble::start(seed, 1, Settings::with(&lines));
+            if lines == ["forceSync=no"] {
+                // The checks require a sync before each commit.
+                server.allow_data_loss();
+            }
             let mut session = server.session(0);
             server.inject(Fault::SlowDisk { node: 0, times: 20 });
             let set = Writer::new().string("/").buffer(Some(&[7; 2000])).int(-1).done();

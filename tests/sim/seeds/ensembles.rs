@@ -1,9 +1,9 @@
 //! Runs a few seeds of every profile.
 
+use sim::ensemble::ServerBug;
 use sim::ensemble::disaster::DisasterTrial;
-use sim::ensemble::forger::ForgedTrial;
 use sim::ensemble::overload::OverloadTrial;
-use sim::ensemble::trial::{EnsembleTrial, StaleListTrial};
+use sim::ensemble::trial::{EnsembleTrial, ServerBugTrial};
 use sim::faults::Profile;
 use sim::run::{Trial, assert_passes};
 use sim::trace::Detail;
@@ -32,6 +32,7 @@ keeps_its_guarantees! {
     member_changes_keep_the_guarantees: Members, 50;
     wipes_keep_the_guarantees: Wipes, 25;
     rolling_restarts_keep_the_guarantees: Rolling, 10;
+    lasting_faults_leave_a_quorum_that_serves: Lasting, 10;
     chaos_keeps_the_guarantees: Chaos, 50;
 }
 
@@ -47,14 +48,16 @@ fn a_busy_leader_keeps_its_followers() {
 
 #[test]
 fn a_forged_confirmation_is_found_as_a_stale_sync() {
-    let found = find_bug(&ForgedTrial { profile: Profile::Isolation }, 40, 1..=500);
+    let trial = ServerBugTrial { profile: Profile::Isolation, bug: ServerBug::ForgedConfirmation };
+    let found = find_bug(&trial, 40, 1..=500);
     let (seed, message) = found.expect("a deposed leader answers a sync");
     assert!(message.starts_with("stale sync"), "seed {seed}: {message}");
 }
 
 #[test]
 fn a_member_that_trusts_a_stale_list_is_found() {
-    let (seed, message) = find_bug(&StaleListTrial, 9, 1..=200).expect("a member votes without the list in effect");
+    let trial = ServerBugTrial { profile: Profile::Members, bug: ServerBug::TrustsStaleList };
+    let (seed, message) = find_bug(&trial, 1, 1..=200).expect("a member votes without the list in effect");
     assert!(message.contains("member lists"), "seed {seed}: {message}");
 }
 

@@ -50,12 +50,12 @@ fn a_seed_determines_the_run() {
 
 #[test]
 fn a_repeated_write_is_found() {
-    is_found(ProxyBug::RepeatsWrites, Profile::Rolling, 5, &["session order", "exactly once"]);
+    is_found(ProxyBug::RepeatsWrites, Profile::Rolling, 17, &["session order", "exactly once"]);
 }
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    is_found(ProxyBug::SkipsSync, Profile::Failovers, 42, &["session order", "exactly once", "going back"]);
+    is_found(ProxyBug::SkipsSync, Profile::Failovers, 189, &["session order", "exactly once", "going back"]);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
 
 #[test]
 fn a_repeated_event_is_found() {
-    is_found(ProxyBug::RepeatsEvents, Profile::Rolling, 1, &["extra event"]);
+    is_found(ProxyBug::RepeatsEvents, Profile::Rolling, 3, &["extra event"]);
 }
 
 #[test]
@@ -80,10 +80,15 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, 36, &["extra event"]);
+    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, 384, &["extra event"]);
 }
 
 #[test]
 fn taking_a_session_back_is_found() {
-    is_found(ProxyBug::TakesSessionBack, Profile::Calm, 5, &["seamless", "session order", "late write"]);
+    is_found(
+        ProxyBug::TakesSessionBack,
+        Profile::Calm,
+        5,
+        &["seamless", "kept connections", "session order", "late write"],
+    );
 }

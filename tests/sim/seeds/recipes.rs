@@ -31,17 +31,17 @@ fn injected_bugs_are_detected() {
     for (recipe, mistake, known_seed) in [
         (Recipe::Lock, blind, 10),
         (Recipe::Lock, wrong_watch, 3),
-        (Recipe::Lock, ClientBug::NoFencing, 11),
+        (Recipe::Lock, ClientBug::NoFencing, 40),
         (Recipe::Election, blind, 10),
         (Recipe::Election, wrong_watch, 3),
-        (Recipe::Semaphore, blind, 5),
-        (Recipe::Counter, blind, 2),
-        (Recipe::Queue, blind, 5),
+        (Recipe::Semaphore, blind, 7),
+        (Recipe::Counter, blind, 3),
+        (Recipe::Queue, blind, 2),
         (Recipe::Topic, blind, 5),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),
         (Recipe::Cache, ClientBug::TornRead, 2),
-        (Recipe::Candidate, blind, 5),
+        (Recipe::Candidate, blind, 3),
     ] {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
         let profile = if mistake == blind { Profile::Elections } else { Profile::Partitions };

@@ -28,6 +28,8 @@ pub(super) struct Flow {
     unacked: usize,
     /// Whether the backlog has filled the window since the sender last got `Drained`.
     was_full: bool,
+    /// Whether the end marker has been queued.
+    is_shut_down: bool,
 }
 
 #[derive(Debug)]
@@ -60,8 +62,11 @@ impl Flow {
         self.schedule(0)
     }
 
-    /// Queues the end marker. Returns the time of a pump if one must be scheduled.
+    /// Queues the end marker, unless that has been done. Returns the time of a pump if one must be scheduled.
     pub(super) fn push_end(&mut self, at: Micros) -> Option<Micros> {
+        if std::mem::replace(&mut self.is_shut_down, true) {
+            return None;
+        }
         self.last_at = self.last_at.max(at);
         self.chunks.push_back(Chunk { at: self.last_at, bytes: Vec::new() });
         self.schedule(0)

@@ -81,6 +81,18 @@ fn bytes_arrive_in_order_and_in_any_pieces() {
 }
 
 #[test]
+fn a_half_closed_connection_still_carries_the_other_direction() {
+    let (mut pair, conn) = Pair::opened(1);
+    let now = pair.schedule.now();
+    pair.streams.shut_down(&mut pair.network, now, 0, conn);
+    pair.run(SECOND);
+    assert_eq!(pair.take_notices(1), [StreamNotice::Closed(CloseCause::Eof)]);
+    pair.send(1, conn, b"reply");
+    pair.run(2 * SECOND);
+    assert_eq!(bytes(&pair.take_notices(0)), b"reply");
+}
+
+#[test]
 fn a_closed_port_refuses_connections() {
     let mut pair = Pair::new(1);
     pair.streams.dial(&mut pair.network, 0, 1, 99, SECOND);

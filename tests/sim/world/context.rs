@@ -16,6 +16,7 @@ pub(super) enum Output<N: Node> {
     StopListening { port: u16 },
     Dial { conn: StreamId, to: NodeId, port: u16, timeout: Micros },
     Send { conn: StreamId, bytes: Vec<u8> },
+    ShutDown { conn: StreamId },
     Close { conn: StreamId },
     Abort { conn: StreamId },
     Report(N::Report),
@@ -33,6 +34,7 @@ pub struct Context<'a, N: Node> {
     pub(super) random: &'a mut Random,
     pub(super) disk: &'a SimDisk,
     pub(super) streams: &'a Streams,
+    pub(super) subnets: &'a [u8],
     pub(super) outputs: &'a mut Vec<Output<N>>,
     pub(super) remedy: &'a mut Option<Remedy>,
     pub(super) wants_notes: bool,
@@ -114,6 +116,16 @@ impl<N: Node> Context<'_, N> {
     /// Returns the number of bytes that were sent in earlier turns and have not arrived.
     pub fn unsent_len(&self, conn: StreamId) -> usize {
         self.streams.unsent_len(self.id, conn)
+    }
+
+    /// Returns the subnet of each machine, which is part of its address.
+    pub fn subnets(&self) -> &[u8] {
+        self.subnets
+    }
+
+    /// Ends this direction of a connection after the data already sent. The other direction stays open.
+    pub fn shut_down(&mut self, conn: StreamId) {
+        self.outputs.push(Output::ShutDown { conn });
     }
 
     /// Closes a connection after the data already sent.

@@ -4,33 +4,28 @@ use std::io;
 
 use storage::MemDisk;
 use storage::mem::Call;
-use support::random::Random;
 
 use super::{CheckerInput, Machine, Node, NodeId, World};
-use crate::disk::SimDisk;
 use crate::faults::{Crash, CrashPoint, Fault, Remedy};
 use crate::schedule::SECOND;
 use crate::trace::Detail;
 
 impl<N: Node> Machine<N> {
     /// Gives the machine a disk with other contents, and with the same faults.
-    fn replace_disk(&mut self, mem: MemDisk, random: &mut Random) {
+    fn replace_disk(&mut self, mem: MemDisk) {
         if self.full > 0 {
             mem.set_free(Some(0));
         }
-        mem.set_capacity(self.disk.mem().capacity());
-        let slowness = self.disk.slowness();
-        self.disk = SimDisk::new(mem, Random::new(random.bits()));
-        self.disk.set_slowness(slowness);
+        self.disk.replace(mem);
     }
 
     /// Calls `change` with the machine's files.
-    pub(super) fn change_files<T>(&mut self, random: &mut Random, change: impl FnOnce(&MemDisk) -> T) -> T {
+    pub(super) fn change_files<T>(&mut self, change: impl FnOnce(&MemDisk) -> T) -> T {
         let result = change(self.disk.mem());
         self.are_files_changed = self.node.is_some();
         if self.node.is_none() {
             // Otherwise a power failure would restore the files, like a change that was never synced.
-            self.replace_disk(self.disk.mem().copy(), random);
+            self.replace_disk(self.disk.mem().copy());
         }
         result
     }
@@ -54,7 +49,7 @@ impl<N: Node> World<N> {
             }
             Fault::Stop { node } => self.tell_process(node, &fault, true),
             Fault::Damage { node, damage } => {
-                let files = self.machines[node].change_files(&mut self.random, |disk| damage.apply(disk));
+                let files = self.machines[node].change_files(|disk| damage.apply(disk));
                 self.trace.note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
             }
             Fault::Disaster { servers, remedy } => (0..servers).for_each(|node| self.strike(node, remedy)),
@@ -66,6 +61,12 @@ impl<N: Node> World<N> {
             Fault::Loss { percent } => self.network.set_extra_loss(percent),
             Fault::SlowLink { from, to, extra_us } => self.network.set_extra(from, to, extra_us),
             Fault::Break { one, other } => self.streams.break_between(one, other),
+            Fault::NewAddress { node } => {
+                self.network.move_to_next_subnet(node);
+                for other in 0..self.machines.len() {
+                    self.streams.break_between(node, other);
+                }
+            }
             Fault::SlowDisk { node, times } => self.machines[node].disk.set_slowness(times),
             Fault::FailingSync { node, skip } => {
                 self.machines[node].disk.mem().fail(Call::Sync, skip, 1, io::ErrorKind::Other);
@@ -111,7 +112,7 @@ impl<N: Node> World<N> {
             }
             Fault::Loss { .. } => self.network.set_extra_loss(0),
             Fault::SlowLink { from, to, .. } => self.network.set_extra(from, to, 0),
-            Fault::Break { .. } | Fault::Stop { .. } | Fault::Damage { .. } => {}
+            Fault::Break { .. } | Fault::Stop { .. } | Fault::Damage { .. } | Fault::NewAddress { .. } => {}
             Fault::SlowDisk { node, .. } => self.machines[node].disk.set_slowness(1),
             Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => {
                 self.machines[node].disk.mem().clear_faults()
@@ -189,17 +190,17 @@ impl<N: Node> World<N> {
         slot.held.clear();
         (slot.mid_turn, slot.at_operation, slot.aimed) = (None, None, None);
         let is_changed = std::mem::take(&mut slot.are_files_changed);
-        let mem = match how {
+        match how {
             // Damage bypasses the record of operations, so a power failure would undo it after a server has found it.
-            Crash::Process if is_changed => slot.disk.mem().copy(),
-            Crash::Process => slot.disk.mem().clone(),
-            Crash::Power => slot.disk.mem().crash_by(self.random.bits()),
-            Crash::Wiped => MemDisk::without_history(),
-        };
-        slot.replace_disk(mem, &mut self.random);
+            Crash::Process if is_changed => slot.replace_disk(slot.disk.mem().copy()),
+            Crash::Process => slot.disk.on_process_death(),
+            Crash::Power => slot.replace_disk(slot.disk.mem().crash_by(self.random.bits())),
+            Crash::Wiped => slot.replace_disk(MemDisk::without_history()),
+        }
         if how != Crash::Process {
             slot.clock.reboot(now, self.random.bits() % SECOND);
         }
+        self.schedule_disk_operations(node);
         let goes_off = how != Crash::Process;
         if ran {
             self.streams.process_ends(&mut self.network, now, node, goes_off);

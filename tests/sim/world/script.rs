@@ -32,11 +32,6 @@ impl<N: Node> World<N> {
         self.fault_ends(index);
     }
 
-    /// Makes the last bytes before a graceful close arrive, even if the peer is still sending.
-    pub fn enable_half_close(&mut self) {
-        self.streams.has_half_close = true;
-    }
-
     /// Gives the process on `node` a turn, in which `act` runs.
     pub fn act<T>(&mut self, node: NodeId, act: impl FnOnce(&mut N, &mut Context<'_, N>) -> T) -> T {
         let mut result = None;
@@ -46,7 +41,7 @@ impl<N: Node> World<N> {
 
     /// Calls `change` with a machine's files.
     pub fn with_files<T>(&mut self, node: NodeId, change: impl FnOnce(&MemDisk) -> T) -> T {
-        self.machines[node].change_files(&mut self.random, change)
+        self.machines[node].change_files(change)
     }
 
     /// Returns the configuration that nodes get at their next boot.

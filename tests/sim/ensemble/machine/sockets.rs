@@ -3,21 +3,21 @@
 //! A socket buffers the bytes that have arrived until the server reads them. It accepts writes until its send buffer is
 //! full of bytes that have not arrived.
 //!
-//! A connection has no half-closed state: after either side has shut down one direction, both are closed.
+//! Each direction of a connection ends on its own. A listener accepts connections only while its address is the machine's.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use runtime::environment::{SimulatedListener, SimulatedStream};
 
 use super::{Machine, Output, current, with_current};
-use crate::ensemble::{address_of, node_at};
+use crate::ensemble::node_at;
 use crate::network::NodeId;
 use crate::schedule::Micros;
-use crate::stream::{CloseCause, StreamId};
+use crate::stream::{CloseCause, StreamId, UNANSWERED_PORT};
 
 /// The lowest port of the side that connects. The sockets of a run use the ports above it in turn.
 const DYNAMIC_PORT_MIN: u16 = 32_768;
@@ -34,6 +34,8 @@ pub enum SocketOp {
     Dial(SocketId, NodeId, u16, Micros),
     /// Sends bytes.
     Send(SocketId, Vec<u8>),
+    /// Ends this direction after the bytes that were sent.
+    ShutDown(SocketId),
     /// Closes the connection after the bytes that were sent.
     Close(SocketId),
     /// Resets the connection.
@@ -42,11 +44,10 @@ pub enum SocketOp {
 
 /// All sockets of a process.
 pub struct Sockets {
-    node: NodeId,
     send_buffer_len: usize,
     last_id: u64,
     streams: BTreeMap<SocketId, Socket>,
-    listeners: BTreeMap<u16, Backlog>,
+    listeners: BTreeMap<SocketAddr, Backlog>,
 }
 
 #[derive(Default)]
@@ -59,6 +60,9 @@ struct Socket {
     local: SocketAddr,
     peer: SocketAddr,
     state: State,
+    /// Whether this side has sent the end of its direction, and whether it has received that of the other.
+    has_sent_end: bool,
+    has_received_end: bool,
     received: VecDeque<u8>,
     /// The bytes that were written and have not arrived.
     unsent_len: usize,
@@ -71,9 +75,9 @@ struct Socket {
 enum State {
     Connecting,
     Open,
-    /// This side has shut it down.
+    /// This side has shut down both directions.
     ShutDown,
-    /// The other side or the network has ended it.
+    /// The other side or the network has broken it.
     Ended(CloseCause),
 }
 
@@ -85,15 +89,15 @@ impl Socket {
 }
 
 impl Sockets {
-    pub(super) fn new(node: NodeId, send_buffer_len: usize) -> Sockets {
-        Sockets { node, send_buffer_len, last_id: 0, streams: BTreeMap::new(), listeners: BTreeMap::new() }
+    pub(super) fn new(send_buffer_len: usize) -> Sockets {
+        Sockets { send_buffer_len, last_id: 0, streams: BTreeMap::new(), listeners: BTreeMap::new() }
     }
 
-    /// Queues a connection that has arrived at `port`. Returns `None` if the process does not listen there any more.
-    pub fn on_accepted(&mut self, from: NodeId, stream: StreamId, port: u16) -> Option<SocketId> {
-        self.listeners.get(&port)?;
-        let id = self.add(port, SocketAddr::new(address_of(from), dynamic_port(stream.0)), State::Open);
-        let backlog = self.listeners.get_mut(&port)?;
+    /// Queues a connection that has arrived at `local`. Returns `None` if the process does not listen there.
+    pub fn on_accepted(&mut self, from: IpAddr, stream: StreamId, local: SocketAddr) -> Option<SocketId> {
+        let bound = *self.listeners.keys().find(|bound| overlap(**bound, local))?;
+        let id = self.add(local, SocketAddr::new(from, dynamic_port(stream.0)), State::Open);
+        let backlog = self.listeners.get_mut(&bound)?;
         backlog.sockets.push_back(id);
         backlog.waker.take().into_iter().for_each(Waker::wake);
         Some(id)
@@ -113,7 +117,9 @@ impl Sockets {
 
     /// Handles the end of a connection.
     pub fn on_closed(&mut self, id: SocketId, why: CloseCause) {
-        self.streams.get_mut(&id).into_iter().for_each(|socket| socket.set_state(State::Ended(why)));
+        let Some(socket) = self.streams.get_mut(&id) else { return };
+        socket.has_received_end |= why == CloseCause::Eof;
+        socket.set_state(if why == CloseCause::Eof { socket.state } else { State::Ended(why) });
     }
 
     /// Updates the send buffers from the number of bytes that each socket has in flight.
@@ -124,13 +130,15 @@ impl Sockets {
         }
     }
 
-    fn add(&mut self, port: u16, peer: SocketAddr, state: State) -> SocketId {
+    fn add(&mut self, local: SocketAddr, peer: SocketAddr, state: State) -> SocketId {
         self.last_id += 1;
-        let (id, local) = (SocketId(self.last_id), SocketAddr::new(address_of(self.node), port));
+        let id = SocketId(self.last_id);
         let socket = Socket {
             local,
             peer,
             state,
+            has_sent_end: false,
+            has_received_end: false,
             received: VecDeque::new(),
             unsent_len: 0,
             resets_on_drop: false,
@@ -145,6 +153,12 @@ impl Sockets {
 /// Returns the connection that was accepted from `peer`.
 pub fn stream_from(peer: SocketAddr) -> StreamId {
     StreamId((peer.port() - DYNAMIC_PORT_MIN).into())
+}
+
+/// Returns whether two addresses are the same, or one is the wildcard for the other.
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_same_host = one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() == other.port() && is_same_host
 }
 
 fn dynamic_port(number: u64) -> u16 {
@@ -162,10 +176,13 @@ fn error_of(why: CloseCause) -> io::Error {
 
 pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
     let listeners = &mut machine.sockets.borrow_mut().listeners;
-    if listeners.contains_key(&address.port()) {
+    if !address.ip().is_unspecified() && address.ip() != machine.address_of(machine.node) {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    if listeners.keys().any(|bound| overlap(*bound, address)) {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    listeners.insert(address.port(), Backlog::default());
+    listeners.insert(address, Backlog::default());
     machine.output(Output::Socket(SocketOp::Listen(address.port(), true)));
     Ok(Box::new(Listener(address)))
 }
@@ -173,8 +190,10 @@ pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<d
 pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>> {
     let node = node_at(to.ip()).filter(|&node| node != machine.node).ok_or(io::ErrorKind::HostUnreachable)?;
     let sockets = &mut *machine.sockets.borrow_mut();
-    let id = sockets.add(dynamic_port(sockets.last_id), to, State::Connecting);
-    machine.output(Output::Socket(SocketOp::Dial(id, node, to.port(), timeout.as_micros() as Micros)));
+    let local = SocketAddr::new(machine.address_of(machine.node), dynamic_port(sockets.last_id));
+    let id = sockets.add(local, to, State::Connecting);
+    let port = if to.ip() == machine.address_of(node) { to.port() } else { UNANSWERED_PORT };
+    machine.output(Output::Socket(SocketOp::Dial(id, node, port, timeout.as_micros() as Micros)));
     Ok(Box::new(Stream(id)))
 }
 
@@ -185,7 +204,7 @@ impl SimulatedListener for Listener {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Box<dyn SimulatedStream>> {
         current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let backlog = sockets.listeners.get_mut(&self.0.port()).expect("it exists as long as its handle");
+            let backlog = sockets.listeners.get_mut(&self.0).expect("it exists as long as its handle");
             backlog.waker = backlog.sockets.is_empty().then(|| cx.waker().clone());
             backlog.sockets.pop_front().map_or(Poll::Pending, |id| Poll::Ready(Box::new(Stream(id)) as _))
         })
@@ -200,8 +219,11 @@ impl Drop for Listener {
     fn drop(&mut self) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            machine.output(Output::Socket(SocketOp::Listen(self.0.port(), false)));
-            for id in sockets.listeners.remove(&self.0.port()).into_iter().flat_map(|backlog| backlog.sockets) {
+            let backlog = sockets.listeners.remove(&self.0).unwrap_or_default();
+            if sockets.listeners.keys().all(|bound| bound.port() != self.0.port()) {
+                machine.output(Output::Socket(SocketOp::Listen(self.0.port(), false)));
+            }
+            for id in backlog.sockets {
                 sockets.streams.remove(&id);
                 machine.output(Output::Socket(SocketOp::Abort(id)));
             }
@@ -229,7 +251,7 @@ impl SimulatedStream for Stream {
                 socket.writer = Some(cx.waker().clone());
                 Poll::Pending
             }
-            State::Open | State::ShutDown | State::Ended(CloseCause::Eof) => Poll::Ready(Ok(())),
+            State::Open | State::ShutDown => Poll::Ready(Ok(())),
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
         })
     }
@@ -237,11 +259,12 @@ impl SimulatedStream for Stream {
     fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.with(|socket, _, _| match socket.state {
             _ if !socket.received.is_empty() => Poll::Ready(io::Read::read(&mut socket.received, buffer)),
+            _ if socket.has_received_end => Poll::Ready(Ok(0)),
             State::Connecting | State::Open => {
                 socket.reader = Some(cx.waker().clone());
                 Poll::Pending
             }
-            State::ShutDown | State::Ended(CloseCause::Eof) => Poll::Ready(Ok(0)),
+            State::ShutDown => Poll::Ready(Ok(0)),
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
         })
     }
@@ -250,6 +273,7 @@ impl SimulatedStream for Stream {
         self.with(|socket, machine, send_buffer_len| match socket.state {
             State::Connecting | State::ShutDown => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
+            State::Open if socket.has_sent_end => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Open if socket.unsent_len >= send_buffer_len => {
                 socket.writer = waker.cloned().or(socket.writer.take());
                 Poll::Pending
@@ -265,13 +289,16 @@ impl SimulatedStream for Stream {
         })
     }
 
-    fn shutdown(&self) {
+    fn shutdown(&self, reads_on: bool) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            if let Some(socket) = sockets.streams.get_mut(&self.0).filter(|socket| socket.state == State::Open) {
-                socket.set_state(State::ShutDown);
-                machine.output(Output::Socket(SocketOp::Close(self.0)));
-            }
+            let Some(socket) = sockets.streams.get_mut(&self.0).filter(|socket| socket.state == State::Open) else {
+                return;
+            };
+            socket.has_sent_end = true;
+            socket.set_state(if reads_on { State::Open } else { State::ShutDown });
+            let operation = if reads_on { SocketOp::ShutDown(self.0) } else { SocketOp::Close(self.0) };
+            machine.output(Output::Socket(operation));
         });
     }
 
@@ -280,7 +307,7 @@ impl SimulatedStream for Stream {
     }
 
     fn has_peer_closed(&self) -> bool {
-        self.with(|socket, _, _| matches!(socket.state, State::Ended(_)))
+        self.with(|socket, _, _| socket.has_received_end || matches!(socket.state, State::Ended(_)))
     }
 
     fn local_addr(&self) -> SocketAddr {

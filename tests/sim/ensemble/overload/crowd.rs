@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use proto::jute::Record as _;
-use proto::record::{
-    Acl, ConnectRequest, CreateRequest, MultiOp, MultiRequest, ReplyHeader, Request, RequestHeader, SetWatches, xid,
-};
+use proto::record::ReplyHeader;
 
 use crate::ensemble::users::ROOT;
-use crate::ensemble::{CLIENT_PORT, Process, frames};
+use crate::ensemble::{CLIENT_PORT, Process};
+use crate::model::acl::Acl;
+use crate::model::request::{Action, Create, Mode, Op, Request, WatchKind};
+use crate::model::wire::encode::{Handshake, encode};
+use crate::model::wire::{self, PING_XID};
+use crate::model::{Data, Path};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -23,7 +25,6 @@ const TIMEOUT_MS: i32 = 4000;
 const PING_INTERVAL: Micros = 500 * MILLI;
 /// The number of creates in one multi, which must fit in a log record.
 const MULTI_LEN: usize = 100;
-const EPHEMERAL: i32 = 1;
 
 /// The work that a crowd causes.
 #[derive(Clone, Copy, Debug)]
@@ -62,22 +63,25 @@ impl Burst {
     }
 
     /// Returns the requests of one session.
-    fn requests(self, conn: StreamId) -> Vec<Request<'static>> {
-        let path = |number: usize| Some(format!("{ROOT}{}-{number}", conn.0).into());
+    fn requests(self, conn: StreamId) -> Vec<Request> {
+        let path = |number: usize| Path::from(format!("{ROOT}{}-{number}", conn.0));
         match self {
             Burst::Expiry { ephemerals, .. } => {
-                let acl = || Some(vec![Acl::open()]);
-                let create = |number| CreateRequest { path: path(number), data: None, acl: acl(), flags: EPHEMERAL };
-                let ops = |numbers: &[usize]| numbers.iter().copied().map(create).map(MultiOp::Create).collect();
-                let multi = |numbers| Request::Multi(MultiRequest { ops: ops(numbers) });
-                Vec::from_iter(0..ephemerals).chunks(MULTI_LEN).map(multi).collect()
+                let create = Create {
+                    mode: Mode::Ephemeral,
+                    is_sequential: false,
+                    returns_stat: false,
+                    data: Data(None),
+                    acl: Acl::open(),
+                };
+                let op = |number| Op { path: path(number), action: Action::Create(create.clone()) };
+                let ops: Vec<Op> = (0..ephemerals).map(op).collect();
+                ops.chunks(MULTI_LEN).map(|ops| Request::Multi(ops.to_vec())).collect()
             }
-            Burst::Rewatch { watches, .. } => vec![Request::SetWatches(SetWatches {
-                relative_zxid: 0,
-                data_watches: Some(Vec::new()),
-                exist_watches: Some((0..watches).map(path).collect()),
-                child_watches: Some(Vec::new()),
-            })],
+            Burst::Rewatch { watches, .. } => {
+                let watches = (0..watches).map(|number| (WatchKind::Exist, path(number))).collect();
+                vec![Request::SetWatches { after: 0, watches }]
+            }
         }
     }
 }
@@ -120,11 +124,13 @@ impl Crowd {
             }
             Event::Timer { .. } => {
                 for (conn, _) in self.connections.iter().filter(|(_, connection)| connection.has_session) {
-                    context.send(*conn, encode(xid::PING, &Request::Ping));
+                    context.send(*conn, encode(PING_XID, &Request::Ping));
                 }
                 context.timer(PING_INTERVAL, 1);
             }
-            Event::Opened { conn } => context.send(conn, handshake()),
+            Event::Opened { conn } => {
+                context.send(conn, Handshake { timeout_ms: TIMEOUT_MS, ..Handshake::default() }.encode())
+            }
             Event::Bytes { conn, bytes } => self.on_bytes(conn, &bytes, context),
             Event::Closed { conn, why } => {
                 assert!(!self.connections.contains_key(&conn), "overload: a client lost its connection ({why:?})");
@@ -136,9 +142,9 @@ impl Crowd {
     fn on_bytes(&mut self, conn: StreamId, bytes: &[u8], context: &mut Context<'_, Process>) {
         let Some(connection) = self.connections.get_mut(&conn) else { return };
         connection.received.extend(bytes);
-        while let Some(frame) = frames::next_frame(&mut connection.received) {
+        while let Some(frame) = wire::next_frame(&mut connection.received) {
             if std::mem::replace(&mut connection.has_session, true) {
-                let (header, _) = frames::split::<ReplyHeader>(&frame).expect("a reply has a header");
+                let (header, _) = wire::split::<ReplyHeader>(&frame).expect("a reply has a header");
                 assert_eq!(header.err, 0, "overload: a request failed");
                 self.unanswered -= usize::from(header.xid > 0);
             } else {
@@ -158,23 +164,4 @@ impl Crowd {
             }
         }
     }
-}
-
-fn handshake() -> Vec<u8> {
-    let request = ConnectRequest {
-        protocol_version: 0,
-        last_zxid_seen: 0,
-        timeout_ms: TIMEOUT_MS,
-        session_id: 0,
-        password: Some(&[0; 16]),
-        read_only: None,
-    };
-    frames::frame(|writer| request.encode(writer))
-}
-
-fn encode(xid: i32, request: &Request<'_>) -> Vec<u8> {
-    frames::frame(|writer| {
-        RequestHeader { xid, op: request.op().to_wire() }.encode(writer);
-        request.encode(writer);
-    })
 }

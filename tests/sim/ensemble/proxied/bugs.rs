@@ -7,9 +7,8 @@ use proto::record::{
     DeleteRequest, ExistsRequest, ProxyHello, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, xid,
 };
 
-use crate::check::nested::NESTED;
-use crate::ensemble::frames::{name, split};
-use crate::ensemble::keeper::wire::REMOVE_RECURSIVE;
+use crate::ensemble::client::requests::{BRANCH, NESTED};
+use crate::model::wire::{REMOVE_RECURSIVE, split};
 
 /// The xid of the read with which a proxy learns the zxid of an auth packet.
 pub(super) const PROBE_XID: i32 = -10;
@@ -104,8 +103,8 @@ impl Tamperer {
             ProxyBug::RemovesPartly if header.op == REMOVE_RECURSIVE => {
                 // The record has the layout of a delete. A `version` of -1 is the limit `u32::MAX`.
                 let mut remove: DeleteRequest<'_> = decode(body).expect("the client sends a valid request");
-                if remove.path == Some(name(NESTED.start).into()) && remove.version == -1 {
-                    remove.path = Some(name(NESTED.start + 1).into());
+                if remove.path == Some(NESTED.into()) && remove.version == -1 {
+                    remove.path = Some(BRANCH.into());
                 }
                 Some(request(header.xid, header.op, &remove))
             }

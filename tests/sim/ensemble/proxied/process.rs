@@ -38,7 +38,7 @@ impl Proxy {
     pub fn boot(setup: &Setup, proxies: &ProxySetup, context: &mut Context<'_, Process>) -> Proxy {
         let stats = Rc::default();
         let program = Program::new(setup, context, serve(configure(setup, proxies), Rc::clone(&stats)));
-        let wires = Wires::new(proxies, setup.write_ids.clone());
+        let wires = Wires::new(proxies);
         let mut proxy = Proxy { program, wires, break_percent: proxies.break_percent, bug: proxies.bug, stats };
         proxy.program.run(&mut proxy.wires, context);
         proxy

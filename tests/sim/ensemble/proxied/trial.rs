@@ -1,4 +1,4 @@
-//! Derives an ensemble, its proxies, its clients and its faults from a seed, and runs the final checks.
+//! Derives an ensemble, its proxies, its clients and its faults from a seed.
 
 use std::sync::Mutex;
 
@@ -7,18 +7,15 @@ use proxy::core::Stats;
 use support::random::Random;
 
 use super::bugs::ProxyBug;
-use super::checker::ProxyChecker;
 use super::{HEADER_PORT, ProxySetup};
-use crate::ensemble::checker::EnsembleChecker;
-use crate::ensemble::lineage::LineageChecker;
-use crate::ensemble::trial::{BOUND, EnsembleTrial, LEADER_BOUND, RunParams, check_end};
-use crate::ensemble::{Process, Setup, log_capture};
+use crate::ensemble::trial::{EnsembleTrial, RunParams};
+use crate::ensemble::{Process, Setup, features};
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
 use crate::network::NodeId;
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, SECOND};
 use crate::trace::Detail;
-use crate::world::{World, WorldConfig};
+use crate::world::World;
 
 const PROXIES: usize = 2;
 /// A ring that holds a whole run.
@@ -61,44 +58,50 @@ impl ProxyTrial {
             has_header_port: random.chance(50),
             direct_percent: 20,
             break_percent: 0,
-            late_auth_percent: 0,
             bug: self.bug,
         };
         let (setup, flags, mut ring_bytes) = (&mut params.setup, &mut proxies.flags, RING_BYTES_MAX);
         if proxies.has_header_port {
             setup.deployment.set(&format!("ringkeeper.proxyProtocolPort={HEADER_PORT}"));
-            setup.deployment.set("ringkeeper.proxyProtocolSenders=10.0.0.0/24");
+            setup.deployment.set("ringkeeper.proxyProtocolSenders=10.0.0.0/16");
         }
         if self.is_seamless() {
             // The shortest session timeout for which the default settings are made.
-            setup.session_timeout_min_ms = 4000;
+            setup.workload.timeout_min_ms = 4000;
+            setup.workload.nap_permille = 0;
+            // A failure right after the reply to such an auth packet closes the connection.
+            setup.workload.late_auth_percent = 0;
             setup.deployment.set("testingonly.initialZxid=0");
         } else {
-            setup.session_timeout_min_ms = setup.session_timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
+            setup.workload.timeout_min_ms = setup.workload.timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
             let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
             flags.extend([format!("--check-interval-ms={interval_ms}"), format!("--check-timeout-ms={timeout_ms}")]);
-            if random.chance(25) || self.bug == Some(ProxyBug::RepeatsReads) {
+            if random.chance(50) || self.bug == Some(ProxyBug::RepeatsReads) {
                 flags.push("--pipeline-writes".to_owned());
             }
             ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
             proxies.break_percent = random.pick(&[0, 2, 10]);
-            // A failure right after the reply to such an auth packet closes the connection.
-            proxies.late_auth_percent = random.pick(&[0, 10, 40]);
+            setup.workload.late_auth_percent = random.pick(&[0, 10, 40]);
             if self.bug == Some(ProxyBug::BackdatesAuth) {
                 // It shows only in a replay after a late auth packet.
-                (ring_bytes, proxies.break_percent, proxies.late_auth_percent) = (RING_BYTES_MAX, 10, 10);
+                ring_bytes = RING_BYTES_MAX;
+                proxies.break_percent = 10;
+                setup.workload.late_auth_percent = 10;
+                setup.workload.acl_percent = 40;
             }
         }
         // A move can take the session from a client that has just reconnected, so seamless runs have only one of the two.
         match self.ensemble.profile {
             Profile::Calm => flags.push("--moves-per-second=0".to_owned()),
             Profile::Rolling => {
-                (setup.reconnect_percent, proxies.direct_percent) = (0, 0);
-                setup.think_time_max = random.pick(&[60, 200, 200, 400]) * MILLI;
+                setup.workload.reconnect_percent = 0;
+                proxies.direct_percent = 0;
+                setup.workload.think_time_max = random.pick(&[60, 200, 200, 400]) * MILLI;
             }
             _ => {}
         }
         setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
+        features::draw_limits(random, &mut setup.deployment);
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)
@@ -127,7 +130,7 @@ impl Trial for ProxyTrial {
         let mut random = Random::new(seed);
         let (params, proxies) = self.draw(&mut random);
         let mut plan = self.ensemble.draw_plan(&mut random, &params);
-        if !self.is_seamless() {
+        if !self.is_seamless() && self.ensemble.profile != Profile::Lasting {
             for _ in 0..random.below(PROXY_FAULTS_MAX + 1) {
                 let proxy = proxies.nodes.start + random.below(PROXIES);
                 plan.faults.push(proxy_fault(&mut random, proxy, &params));
@@ -145,24 +148,13 @@ impl Trial for ProxyTrial {
 impl ProxyTrial {
     /// Runs one seed after `adjust` has changed its setup.
     pub fn play_with(&self, adjust: impl FnOnce(&mut Setup), seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        log_capture::fail_on_protocol_violation();
-        let (RunParams { mut setup, nodes, quality, .. }, proxies) = self.draw(&mut Random::new(seed));
-        adjust(&mut setup);
-        let (servers, profile) = (setup.servers, self.ensemble.profile);
+        let (mut params, proxies) = self.draw(&mut Random::new(seed));
+        adjust(&mut params.setup);
+        let profile = self.ensemble.profile;
         // A plan that is being shrunk may leave a session's member untouched.
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
-        let ensemble = EnsembleChecker::new(servers, proxies.nodes.start, plan.quiet_from);
-        let mut checker = ProxyChecker::new(ensemble, proxies.nodes.clone(), self.is_seamless());
-        let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
-        let mut result = if profile == Profile::Wipes {
-            world.run(&mut LineageChecker::new(servers), BOUND)
-        } else {
-            world.run(&mut checker, BOUND).and_then(|()| {
-                checker.ensemble.check_leadership(LEADER_BOUND)?;
-                check_end(&world, &mut checker.ensemble, servers)?;
-                checker.finish()
-            })
-        };
+        let (mut world, mut checker) = params.start(profile, (seed, plan, detail), ());
+        let mut result = checker.run(&mut world);
         if self.tally(&world, &proxies) == 0 && must_move {
             result = result.and(Err("harness: no session moved".to_owned()));
         }

@@ -1,4 +1,4 @@
-//! Follows the frames between a proxy and the members, to report replaced xids and gaps, and to inject bugs.
+//! Follows the frames between a proxy and the members, to report auth packets and gaps, and to inject bugs.
 //!
 //! The PROXY protocol header names the client of each connection. A session that is opened before its member has reported
 //! the port for that has no header, and is left alone until it moves.
@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use proto::jute::decode;
 use proto::opcode::OpCode;
 use proto::proxy_protocol::Header;
-use proto::record::{ReplyHeader, RequestHeader, SetWatches, xid};
+use proto::record::{ConnectRequest, ReplyHeader, RequestHeader, SetWatches, xid};
 
 use super::bugs::{PROBE_XID, ProxyBug, Tamperer};
-use super::{HEADER_PORT, ProxyEvent, ProxySetup};
-use crate::check::Zxid;
-use crate::ensemble::frames::{frame, next_frame, split};
+use super::{HEADER_PORT, ProxySetup};
+use crate::check::event::{CheckEvent, ProxyEvent};
 use crate::ensemble::machine::sockets::stream_from;
 use crate::ensemble::program::Tap;
-use crate::ensemble::write_ids::WriteIds;
 use crate::ensemble::{Process, Report};
+use crate::model::Zxid;
+use crate::model::wire::{frame, next_frame, split};
 use crate::network::NodeId;
 use crate::stream::StreamId;
 use crate::world::Context;
@@ -30,7 +30,6 @@ const PROBE_BREAK_FACTOR: usize = 10;
 pub struct Wires {
     has_header_port: bool,
     bug: Option<ProxyBug>,
-    write_ids: WriteIds,
     links: BTreeMap<StreamId, Link>,
     clients: BTreeMap<StreamId, Client>,
 }
@@ -41,6 +40,8 @@ struct Link {
     member: NodeId,
     /// The client's connection, if a header has named it.
     client: Option<StreamId>,
+    /// Whether it goes to the PROXY protocol port.
+    has_header: bool,
     awaits_header: bool,
     /// The bytes after the last complete frame, in each direction.
     sent: Vec<u8>,
@@ -61,9 +62,9 @@ struct Client {
 
 impl Wires {
     /// Creates the state for a new process.
-    pub fn new(setup: &ProxySetup, write_ids: WriteIds) -> Wires {
+    pub fn new(setup: &ProxySetup) -> Wires {
         let (links, clients) = Default::default();
-        Wires { has_header_port: setup.has_header_port, bug: setup.bug, write_ids, links, clients }
+        Wires { has_header_port: setup.has_header_port, bug: setup.bug, links, clients }
     }
 
     /// Returns whether `conn` is a session's connection to a member.
@@ -91,7 +92,7 @@ impl Wires {
         if let Some(ReplyHeader { xid: xid::SET_WATCHES, zxid, .. }) = header
             && std::mem::take(&mut link.is_in_gap)
         {
-            context.report(Report::Proxied(conn, ProxyEvent::GapEnds(zxid as Zxid)));
+            report(conn, ProxyEvent::GapEnds(zxid as Zxid), context);
         }
         let break_factor = match header.map(|header| header.xid) {
             Some(PROBE_XID) => PROBE_BREAK_FACTOR,
@@ -114,19 +115,19 @@ impl Link {
     ) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.has_handshake, true) {
             self.is_moving = client.has_had_member;
-            if !self.is_moving {
-                context.report(Report::Proxied(conn, ProxyEvent::Followed));
-            }
+            // A session that was opened without a header may have authenticated already.
+            let is_resumed = decode::<ConnectRequest<'_>>(&request).is_ok_and(|it| it.session_id != 0);
+            client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
             return Some(client.tamperer.on_handshake(request));
         }
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
         self.is_moving &= header.xid <= 0;
         if header.xid == xid::AUTH && !std::mem::replace(&mut client.has_sent_auth, true) {
-            context.report(Report::Proxied(conn, ProxyEvent::AuthForwarded(self.member)));
+            report(conn, ProxyEvent::AuthForwarded(self.member), context);
         }
         if header.op == OpCode::SetWatches.to_wire() {
             let SetWatches { relative_zxid, .. } = decode(body).expect("the proxy sends a valid request");
-            context.report(Report::Proxied(conn, ProxyEvent::GapBegins(relative_zxid as Zxid)));
+            report(conn, ProxyEvent::GapBegins(relative_zxid as Zxid), context);
             self.is_in_gap = true;
         }
         client.tamperer.on_request(request, self.is_moving)
@@ -136,7 +137,7 @@ impl Link {
 impl Tap for Wires {
     fn on_dial(&mut self, stream: StreamId, member: NodeId, port: u16) {
         let awaits_header = port == HEADER_PORT || !self.has_header_port;
-        self.links.insert(stream, Link { member, awaits_header, ..Link::default() });
+        self.links.insert(stream, Link { member, has_header: port == HEADER_PORT, awaits_header, ..Link::default() });
     }
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
@@ -149,7 +150,6 @@ impl Tap for Wires {
             passed.extend(link.sent.drain(..len).filter(|_| self.has_header_port));
         }
         while let Some(request) = next_frame(&mut link.sent) {
-            self.write_ids.on_forwarded(&request);
             let new = || Client { tamperer: Tamperer::new(self.bug), has_had_member: false, has_sent_auth: false };
             passed.extend(with_length(match link.client {
                 Some(conn) => link.on_request(request, (conn, self.clients.entry(conn).or_insert_with(new)), context),
@@ -167,4 +167,8 @@ impl Tap for Wires {
 /// Returns a frame with its length prefix, or nothing.
 fn with_length(body: Option<Vec<u8>>) -> Vec<u8> {
     body.map(|body| frame(|writer| writer.raw(&body))).unwrap_or_default()
+}
+
+fn report(conn: StreamId, event: ProxyEvent, context: &mut Context<'_, Process>) {
+    context.report(Report::Check(CheckEvent::Proxied(conn, event)));
 }

@@ -6,16 +6,9 @@ use tree::tree::Tree;
 use super::checker::RecipeChecker;
 use super::{ClientBug, ROOT, Recipe, RecipeSetup};
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
-use crate::ensemble::{Process, Setup, log_capture};
 use crate::faults::{FaultPlan, PlanLimits, Profile};
 use crate::run::{Outcome, Trial};
-use crate::schedule::{Micros, SECOND};
 use crate::trace::Detail;
-use crate::world::{World, WorldConfig};
-
-/// The time after the last fault within which all clients must finish. An election takes up to 10 s, and an abandoned
-/// session expires within 4 s.
-const BOUND: Micros = 40 * SECOND;
 
 /// Runs ensembles with recipe clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -48,17 +41,17 @@ impl Trial for RecipeTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        log_capture::fail_on_protocol_violation();
-        let (_, RunParams { setup, quality, .. }, usage) = self.draw(seed);
-        let (servers, setup) = (setup.servers, Setup { usage: Some(usage), ..setup });
-        let nodes = servers + usage.users;
-        let mut judge = RecipeChecker::new(usage, servers);
-        let mut world = World::<Process>::new(WorldConfig { seed, setup, nodes, quality, plan, detail });
-        let verdict = world.run(&mut judge, BOUND).and_then(|()| {
+        let (_, mut params, usage) = self.draw(seed);
+        let servers = params.setup.servers;
+        params.setup.usage = Some(usage);
+        params.nodes = servers + usage.users;
+        let added = RecipeChecker::new(usage, servers);
+        let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), added);
+        let verdict = checker.run(&mut world).and_then(|()| {
             // The server with the highest zxid has every acknowledged write.
             let trees = (0..servers).filter_map(|node| world.node(node)?.server()?.inspect(recipe_state));
             let (_, counted, left) = trees.max().ok_or("no server has a tree at the end")?;
-            judge.finish(counted, left)
+            checker.added.finish(counted, left)
         });
         Outcome { result: verdict, trace: world.into_trace() }
     }

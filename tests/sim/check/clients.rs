@@ -1,0 +1,261 @@
+//! Checks everything that clients send and receive, from the bytes on their connections.
+//!
+//! - [`handshake`] checks which sessions are granted, and [`connection`] follows each one that is.
+//! - [`replies`] compares each reply with the model's, and [`writes`] each transaction with the request that has caused it.
+//! - [`watcher`] predicts the events of a connection, and [`restoration`] those of setWatches.
+//! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections.
+//!
+//! Invariant: only a session's latest connection is followed. A client reads nothing more from the earlier ones.
+
+pub mod closures;
+pub mod connection;
+pub mod expiry;
+pub mod handshake;
+pub mod replies;
+pub mod restoration;
+pub mod watcher;
+pub mod writes;
+
+use std::collections::BTreeMap;
+
+use super::Facts;
+use super::event::{Change, ProxyEvent, Txn};
+use super::history::{Entry, History};
+use crate::model::Session;
+use crate::model::wire::decode::decode_handshake;
+use crate::model::wire::next_frame;
+use crate::network::NodeId;
+use crate::schedule::Micros;
+use crate::stream::StreamId;
+use crate::world::Traffic;
+use closures::Closures;
+use connection::Connection;
+use expiry::Lifetime;
+use handshake::Attempt;
+use writes::RequestLog;
+
+/// The connections and the sessions of all clients.
+#[derive(Default)]
+pub struct Clients {
+    streams: BTreeMap<StreamId, Stream>,
+    sessions: BTreeMap<Session, SessionRecord>,
+    closures: Closures,
+}
+
+/// The ends of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Route {
+    /// The connection.
+    pub conn: StreamId,
+    /// The client.
+    pub client: NodeId,
+    /// The server, or `None` for a proxy.
+    pub server: Option<NodeId>,
+    /// When the client began to connect.
+    pub dialed_at: Micros,
+}
+
+/// What is known about a session.
+#[derive(Default)]
+pub struct SessionRecord {
+    /// The password, once a client has received it.
+    password: Option<[u8; 16]>,
+    /// Its latest connection.
+    conn: Option<StreamId>,
+    /// The number of attempts to resume it whose outcome the client has not learned.
+    open_attempts: usize,
+    lifetime: Lifetime,
+    requests: RequestLog,
+}
+
+struct Stream {
+    route: Route,
+    /// The bytes after the last complete frame, in each direction.
+    sent: Vec<u8>,
+    received: Vec<u8>,
+    phase: Phase,
+}
+
+enum Phase {
+    Dialing,
+    Handshake(Attempt),
+    Served(Box<Connection>),
+    Refused,
+}
+
+impl Clients {
+    /// Handles the traffic on one connection.
+    ///
+    /// # Errors
+    /// If it reveals a violation.
+    pub fn on_traffic(
+        &mut self,
+        client: NodeId,
+        conn: StreamId,
+        traffic: Traffic,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
+        if let Traffic::Dialed(node) = traffic {
+            let server = (node < facts.rules.servers).then_some(node);
+            let route = Route { conn, client, server, dialed_at: facts.now };
+            self.streams.insert(conn, Stream { route, sent: Vec::new(), received: Vec::new(), phase: Phase::Dialing });
+            return Ok(());
+        }
+        let Some(mut stream) = self.streams.remove(&conn) else { return Ok(()) };
+        let context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
+        match traffic {
+            Traffic::Sent(bytes) => {
+                stream.sent.extend(bytes);
+                while let Some(frame) = next_frame(&mut stream.sent) {
+                    self.on_sent(&mut stream, &frame, facts).map_err(context)?;
+                }
+            }
+            Traffic::Received(bytes) => {
+                stream.received.extend(bytes);
+                while let Some(frame) = next_frame(&mut stream.received) {
+                    self.on_received(&mut stream, &frame, facts).map_err(context)?;
+                }
+            }
+            Traffic::ShutDown => {
+                if let Phase::Served(connection) = &mut stream.phase {
+                    connection.expect_close(facts.now);
+                }
+            }
+            Traffic::Left | Traffic::Lost => {
+                self.end(stream, matches!(traffic, Traffic::Lost).then_some(facts.now));
+                return Ok(());
+            }
+            Traffic::Dialed(_) => unreachable!("a connection is dialed once"),
+        }
+        self.streams.insert(conn, stream);
+        Ok(())
+    }
+
+    /// Handles what a proxy does for a connection.
+    pub fn on_proxy_event(&mut self, conn: StreamId, event: ProxyEvent, history: &History) {
+        if let Some(Stream { phase: Phase::Served(connection), .. }) = self.streams.get_mut(&conn) {
+            connection.watcher_mut().on_proxy_event(event, history);
+        }
+    }
+
+    /// Forgets the connections of a client that has crashed.
+    pub fn on_crash(&mut self, client: NodeId) {
+        let streams: Vec<_> = self.streams.extract_if(.., |_, stream| stream.route.client == client).collect();
+        for (_, stream) in streams {
+            self.end(stream, None);
+        }
+    }
+
+    /// Handles a proposal.
+    pub fn on_proposed(&mut self, txn: &Txn, now: Micros) {
+        if let Change::CloseSession { .. } = txn.change {
+            self.sessions.entry(txn.stamp.session).or_default().lifetime.on_closing(now);
+        }
+    }
+
+    /// Handles a commit.
+    ///
+    /// # Errors
+    /// If it ends a session too early.
+    pub fn on_committed(&mut self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
+        if !matches!(entry.txn.change, Change::OpenSession { .. } | Change::CloseSession { .. }) {
+            return Ok(());
+        }
+        self.sessions.entry(entry.txn.stamp.session).or_default().lifetime.on_committed(entry, facts)
+    }
+
+    /// Checks that no reply, no close of a connection and no expiry is overdue.
+    ///
+    /// # Errors
+    /// If one is.
+    pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
+        for stream in self.streams.values() {
+            if let Phase::Served(connection) = &stream.phase {
+                connection.check_progress(facts)?;
+            }
+        }
+        let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
+        for (session, _) in facts.history.entry(facts.history.last()).state.sessions() {
+            let record = &self.sessions[session];
+            // A session that no client knows may be a proxy's own.
+            if record.password.is_some() || !facts.rules.has_proxies {
+                record.lifetime.check_overdue(*session, healthy_since, facts)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the checks that depend on what has happened later.
+    ///
+    /// # Errors
+    /// If a transaction has no request, or a server has closed or accepted a connection that it should not have.
+    pub fn finish(&self, facts: Facts<'_>) -> Result<(), String> {
+        if facts.rules.is_scripted {
+            return Ok(());
+        }
+        writes::check_all(&self.sessions, facts)?;
+        self.closures.check(&self.sessions, facts)
+    }
+
+    /// Forgets all sessions, because a new ensemble has replaced theirs.
+    pub fn forget_sessions(&mut self) {
+        self.streams.retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
+        self.sessions.clear();
+        self.closures = Closures::default();
+    }
+
+    fn on_sent(&mut self, stream: &mut Stream, frame: &[u8], facts: Facts<'_>) -> Result<(), String> {
+        match &mut stream.phase {
+            Phase::Dialing => {
+                let handshake = decode_handshake(frame).ok_or("harness: a client has sent an invalid handshake")?;
+                let record =
+                    self.sessions.get_mut(&handshake.session).filter(|it| it.password == Some(handshake.password));
+                let earlier = record.and_then(|record| record.on_resume(stream.route, &handshake, facts));
+                if let Some(earlier) = earlier.and_then(|conn| self.streams.remove(&conn)) {
+                    self.end(earlier, None);
+                }
+                stream.phase = Phase::Handshake(Attempt::new(handshake, facts));
+                Ok(())
+            }
+            Phase::Served(connection) => {
+                let record = self.sessions.get_mut(&connection.session()).expect("the session was granted");
+                if let Some(closed) = connection.on_request(frame, record, facts)? {
+                    self.sessions.entry(closed).or_default().lifetime.allow_early_end();
+                }
+                Ok(())
+            }
+            Phase::Handshake(_) | Phase::Refused => {
+                Err("harness: a client has sent a request without a session".to_owned())
+            }
+        }
+    }
+
+    fn on_received(&mut self, stream: &mut Stream, frame: &[u8], facts: Facts<'_>) -> Result<(), String> {
+        match &mut stream.phase {
+            Phase::Handshake(attempt) => {
+                let connection = attempt.conclude(frame, stream.route, &mut self.sessions, facts)?;
+                stream.phase = connection.map_or(Phase::Refused, |connection| Phase::Served(Box::new(connection)));
+                Ok(())
+            }
+            Phase::Served(connection) => {
+                let record = self.sessions.get_mut(&connection.session()).expect("the session was granted");
+                connection.on_frame(frame, record, facts)
+            }
+            Phase::Dialing | Phase::Refused => {
+                Err("sessions: a connection without a session receives a frame".to_owned())
+            }
+        }
+    }
+
+    /// Ends a connection. `lost_at` is set if the client has not ended it itself.
+    fn end(&mut self, stream: Stream, lost_at: Option<Micros>) {
+        match (stream.phase, lost_at) {
+            (Phase::Served(connection), _) => {
+                let is_contested = self.sessions[&connection.session()].open_attempts > 0;
+                self.closures.add(connection.summary(lost_at.filter(|_| !is_contested)));
+            }
+            (Phase::Handshake(attempt), Some(at)) => self.closures.add_unanswered(stream.route, attempt.handshake, at),
+            _ => {}
+        }
+    }
+}

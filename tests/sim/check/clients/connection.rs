@@ -1,0 +1,297 @@
+//! Follows a connection that has a session: its requests are answered in order and in time, and never from an older state.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use proto::record::{ControlRequest, ReplyHeader};
+use support::wire::code::UNIMPLEMENTED;
+
+use super::closures::Summary;
+use super::expiry::Contact;
+use super::replies::Reply;
+use super::watcher::{Event, Watcher};
+use super::{Route, SessionRecord};
+use crate::check::progress::STEADY;
+use crate::check::{Facts, ms};
+use crate::model::acl::Rights;
+use crate::model::request::{Dialect, Request};
+use crate::model::wire::decode::decode_request;
+use crate::model::wire::replies::{decode_event, decode_results};
+use crate::model::wire::{self, AUTH_XID, NOTIFICATION_XID};
+use crate::model::{Session, Zxid};
+use crate::network::NodeSet;
+use crate::schedule::{Micros, SECOND};
+
+/// The longest time for which a healthy ensemble may let a connection wait, apart from the network's latency.
+const WAIT_MAX: Micros = SECOND;
+/// The longest time for which a proxy may let it wait while it hides a fault.
+const SEAMLESS_WAIT_MAX: Micros = 2 * SECOND;
+
+/// A connection that has a session.
+pub struct Connection {
+    route: Route,
+    session: Session,
+    is_read_only: bool,
+    dialect: Dialect,
+    rights: Rights,
+    /// The requests without a reply, oldest first. Auth packets are answered out of turn, and only counted.
+    pending: VecDeque<Pending>,
+    pending_auths: usize,
+    /// The zxid of the last reply, or else of the handshake.
+    replied: Zxid,
+    watcher: Watcher,
+    /// When the session was granted, and when the last request was sent that the server has answered.
+    served: (Micros, Micros),
+    received_at: Micros,
+    /// When the client sent something after which the server must close the connection.
+    closing_since: Option<Micros>,
+}
+
+/// A request without a reply.
+#[derive(Debug)]
+pub struct Pending {
+    xid: i32,
+    /// The request.
+    pub request: Rc<Request>,
+    /// The rights of the connection when it was sent.
+    pub rights: Rights,
+    /// The last committed transaction at that time.
+    pub committed: Zxid,
+    /// The latest epoch that had a leader at that time.
+    pub epoch: u32,
+    /// That time.
+    pub sent_at: Micros,
+    /// Its place in the log of its session.
+    index: usize,
+}
+
+impl Connection {
+    /// Begins a connection whose client has seen the zxid `seen`.
+    pub fn new(route: Route, session: Session, seen: Zxid, is_read_only: bool, facts: Facts<'_>) -> Connection {
+        let rights = Rights { skips_acl: facts.rules.service.skips_acl, ..Rights::default() };
+        Connection {
+            route,
+            session,
+            is_read_only,
+            dialect: Dialect::ZooKeeper,
+            watcher: Watcher::new(facts.history.last_upto(seen), rights.clone(), route.server.is_none()),
+            rights,
+            pending: VecDeque::new(),
+            pending_auths: 0,
+            replied: seen,
+            served: (facts.now, facts.now),
+            received_at: facts.now,
+            closing_since: None,
+        }
+    }
+
+    /// Returns its session.
+    pub fn session(&self) -> Session {
+        self.session
+    }
+
+    /// Returns its watches.
+    pub fn watcher_mut(&mut self) -> &mut Watcher {
+        &mut self.watcher
+    }
+
+    /// Records that the server must close the connection.
+    pub fn expect_close(&mut self, now: Micros) {
+        self.closing_since.get_or_insert(now);
+    }
+
+    /// Returns what is needed of it after its end. `lost_at` is set if the client has not ended it itself.
+    pub fn summary(&self, lost_at: Option<Micros>) -> Summary {
+        Summary {
+            route: self.route,
+            session: self.session,
+            served: self.served,
+            lost_at: lost_at.filter(|_| self.closing_since.is_none() && !self.is_read_only),
+            waiting_since: self.pending.front().map(|pending| pending.sent_at),
+        }
+    }
+
+    /// Records a request. Returns the session that it asks to close as an operator.
+    ///
+    /// # Errors
+    /// If the model does not know the request.
+    pub fn on_request(
+        &mut self,
+        frame: &[u8],
+        record: &mut SessionRecord,
+        facts: Facts<'_>,
+    ) -> Result<Option<Session>, String> {
+        let (xid, request) = decode_request(frame).ok_or_else(|| format!("harness: unknown request {frame:02x?}"))?;
+        record.lifetime.on_sent(self.route, facts.now);
+        let may_be_long = self.dialect != Dialect::ZooKeeper && matches!(request, Request::MultiRead(_));
+        let mut closed = None;
+        match &request {
+            // The server must neither execute nor answer it.
+            _ if frame.len() > facts.rules.service.request_len_max && !may_be_long => {
+                self.expect_close(facts.now);
+                return Ok(None);
+            }
+            Request::Auth(user) => {
+                self.rights.add(*user);
+                self.pending_auths += 1;
+                self.watcher.on_auth(self.rights.clone());
+                return Ok(None);
+            }
+            Request::Close | Request::Unknown(_) => self.expect_close(facts.now),
+            Request::Control(bytes) => {
+                if let Ok(ControlRequest::CloseSession { session, .. }) = proto::jute::decode(bytes) {
+                    closed = Some(session as Session);
+                }
+            }
+            _ if request.reads_flags() => self.dialect = facts.rules.service.offered,
+            _ => {}
+        }
+        if request == Request::Close {
+            record.lifetime.allow_early_end();
+        }
+        let request = Rc::new(request);
+        self.pending.push_back(Pending {
+            xid,
+            index: record.requests.push(Rc::clone(&request), self.rights.clone()),
+            request,
+            rights: self.rights.clone(),
+            committed: facts.history.last(),
+            epoch: facts.roles.newest_epoch(),
+            sent_at: facts.now,
+        });
+        Ok(closed)
+    }
+
+    /// Checks a reply or a notification.
+    ///
+    /// # Errors
+    /// If the model does not allow it.
+    pub fn on_frame(&mut self, frame: &[u8], record: &mut SessionRecord, facts: Facts<'_>) -> Result<(), String> {
+        let (header, body): (ReplyHeader, _) = wire::split(frame).ok_or("results: a frame has no header")?;
+        self.received_at = facts.now;
+        match header.xid {
+            AUTH_XID if header.err == 0 && self.pending_auths > 0 => {
+                self.pending_auths -= 1;
+                Ok(())
+            }
+            NOTIFICATION_XID => {
+                let (kind, path) = decode_event(body).ok_or_else(|| format!("extra event: {body:02x?} is invalid"))?;
+                let is_restoring =
+                    self.pending.front().is_some_and(|it| matches!(*it.request, Request::SetWatches { .. }));
+                self.watcher.on_event(
+                    Event { zxid: header.zxid.try_into().ok(), kind, path },
+                    is_restoring,
+                    facts.history,
+                )
+            }
+            _ => {
+                let Some(pending) = self.pending.pop_front_if(|pending| pending.xid == header.xid) else {
+                    return Err(format!(
+                        "session order: {header:x?} arrives instead of the reply to {:x?}",
+                        self.pending.front()
+                    ));
+                };
+                let checked = self.on_reply(&pending, header, body, record, facts);
+                checked.map_err(|problem| format!("{problem}, in {header:x?} for {:.600}", format!("{pending:x?}")))
+            }
+        }
+    }
+
+    /// Checks that the connection does not wait without a reason.
+    ///
+    /// # Errors
+    /// If it does.
+    pub fn check_progress(&self, facts: Facts<'_>) -> Result<(), String> {
+        let waiting_since = self.pending.front().map(|pending| pending.sent_at).or(self.closing_since);
+        let Some(since) = waiting_since.map(|since| since.max(self.received_at)) else { return Ok(()) };
+        let Facts { now, rules, .. } = facts;
+        let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
+        let is_overdue = if rules.is_seamless && self.route.server.is_none() {
+            now > since + SEAMLESS_WAIT_MAX
+        } else if self.is_read_only {
+            is_late(since) && rules.plan.is_undisturbed(self.nodes(), self.route.dialed_at, now)
+        } else if rules.has_lasting_faults && now < STEADY.end {
+            is_late(since.max(STEADY.start)) && self.has_steady_server(facts)
+        } else {
+            let is_unbroken = rules.plan.is_undisturbed(self.nodes(), self.route.dialed_at, now);
+            is_unbroken && facts.healthy_since().is_some_and(|healthy_since| is_late(since.max(healthy_since)))
+        };
+        if is_overdue {
+            let Route { conn, client, .. } = self.route;
+            let awaited = self.pending.front().map(|pending| &pending.request);
+            return Err(format!(
+                "progress: c{} of n{client} has waited since {} for {awaited:x?} or its end",
+                conn.0,
+                ms(since)
+            ));
+        }
+        Ok(())
+    }
+
+    fn has_steady_server(&self, Facts { now, rules, roles, .. }: Facts<'_>) -> bool {
+        let is_steady = |member| roles.steady_epoch(member, STEADY.start, now).is_some();
+        self.route.server.is_some_and(is_steady) && rules.plan.is_undisturbed(self.nodes(), 0, now)
+    }
+
+    /// Returns the nodes that the connection may pass.
+    fn nodes(&self) -> NodeSet {
+        self.route.server.map_or(NodeSet::MAX, |server| 1 << server | 1 << self.route.client)
+    }
+
+    fn on_reply(
+        &mut self,
+        pending: &Pending,
+        header: ReplyHeader,
+        body: &[u8],
+        record: &mut SessionRecord,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
+        let results = decode_results(&pending.request, self.dialect, header.err, body);
+        let results =
+            results.ok_or_else(|| format!("dialect: with {:?}, the body cannot be {body:02x?}", self.dialect))?;
+        if let Request::Unknown(_) = *pending.request {
+            let is_refused = header.err == UNIMPLEMENTED && header.zxid == -1;
+            return if is_refused { Ok(()) } else { Err("results: an unknown operation is not refused".to_owned()) };
+        }
+        if header.err == UNIMPLEMENTED {
+            return Err(format!("dialect: with {:?}, the operation exists", self.dialect));
+        }
+        let zxid = header.zxid as Zxid;
+        if zxid < self.replied {
+            return Err(format!("going back: the session has already seen {:#x}", self.replied));
+        }
+        if record.lifetime.has_ended_by(zxid, facts.history) && *pending.request != Request::Close {
+            return Err("sessions: the session has ended".to_owned());
+        }
+        // An earlier leader might still execute the connection's unanswered requests.
+        let is_broken = |member| facts.roles.has_broken_succession(member, self.served.0, pending.sent_at);
+        if self.route.server.is_some_and(is_broken) {
+            return Err(
+                "kept connections: it has outlived a term that the next one does not follow directly".to_owned()
+            );
+        }
+        let reply = Reply {
+            pending,
+            zxid,
+            results: &results,
+            previous: self.replied,
+            session: self.session,
+            route: self.route,
+        };
+        let is_ordered = if self.is_read_only { reply.check_read_only(facts)? } else { reply.check(record, facts)? };
+        if !self.is_read_only {
+            self.watcher.on_reply(pending, zxid, &results[0], facts.history)?;
+        }
+        self.replied = zxid;
+        self.served.1 = pending.sent_at;
+        record.requests.on_answered(pending.index, zxid, is_ordered);
+        let server = self.route.server;
+        record.lifetime.on_contact(Contact {
+            sent_at: pending.sent_at,
+            answered_at: facts.now,
+            server,
+            has_reached_leader: is_ordered,
+        });
+        Ok(())
+    }
+}

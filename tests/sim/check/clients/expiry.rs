@@ -1,0 +1,208 @@
+//! Checks the time within which a session may and must expire.
+//!
+//! It may expire a timeout after the last contact that its leader has learned of. A leader knows of the contacts that it has
+//! handled, and gives every session its full timeout when it begins to serve. It learns of any other contact from the client's
+//! member within a heartbeat, unless a fault delays that.
+//!
+//! It must expire within a tick after its timeout, which begins again with each fault and each new leader.
+
+use super::Route;
+use crate::check::event::Change;
+use crate::check::history::{Entry, History, Proposal, epoch_of};
+use crate::check::{Facts, ms};
+use crate::faults::Fault;
+use crate::model::{Session, Zxid};
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros, SECOND};
+
+/// The most time that a server's threads may need to pass something on.
+const PROCESSING_TIME: Micros = 150 * MILLI;
+/// The most time between the start of a server's turn, when it reads the clock, and its report.
+const TURN_TIME: Micros = 10 * MILLI;
+/// A member reports at most this many contacts per timeout, and drops the others.
+const REPORTS_PER_TIMEOUT: Micros = 64;
+/// The most contacts that a failing member can take with it, as a time.
+const UNREPORTED_MAX: Micros = SECOND;
+
+/// The times of one session.
+#[derive(Debug, Default)]
+pub struct Lifetime {
+    timeout: Micros,
+    /// When its client last sent anything.
+    last_sent_at: Micros,
+    contacts: Vec<Contact>,
+    /// When a leader proposed to open it, and to close it.
+    opened_at: Option<Micros>,
+    closing_at: Option<Micros>,
+    /// The committed transaction that has closed it.
+    ended: Option<Zxid>,
+    /// Whether a proxy may renew it, which a move does.
+    is_proxied: bool,
+    /// Whether its client or an operator has asked to close it, or its client has seen a lost write.
+    may_end_early: bool,
+}
+
+/// A request that was answered.
+#[derive(Clone, Copy, Debug)]
+pub struct Contact {
+    /// When it was sent.
+    pub sent_at: Micros,
+    /// When its reply arrived.
+    pub answered_at: Micros,
+    /// The server that has answered it, or `None` behind a proxy.
+    pub server: Option<NodeId>,
+    /// Whether the leader has handled it.
+    pub has_reached_leader: bool,
+}
+
+impl Lifetime {
+    /// Records that the client sends something.
+    pub fn on_sent(&mut self, route: Route, now: Micros) {
+        self.last_sent_at = now;
+        self.is_proxied |= route.server.is_none();
+    }
+
+    /// Records that a handshake is accepted.
+    pub fn on_granted(&mut self, route: Route, timeout: Micros, sent_at: Micros, now: Micros) {
+        self.timeout = timeout;
+        self.on_sent(route, now);
+        self.on_contact(Contact { sent_at, answered_at: now, server: route.server, has_reached_leader: true });
+    }
+
+    /// Records that a request is answered.
+    pub fn on_contact(&mut self, contact: Contact) {
+        self.contacts.push(contact);
+    }
+
+    /// Records that the session may be closed at any time.
+    pub fn allow_early_end(&mut self) {
+        self.may_end_early = true;
+    }
+
+    /// Records that a leader proposes to close the session.
+    pub fn on_closing(&mut self, now: Micros) {
+        self.closing_at.get_or_insert(now);
+    }
+
+    /// Handles a committed transaction that opens or closes the session.
+    ///
+    /// # Errors
+    /// If it expires too early.
+    pub fn on_committed(&mut self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
+        let session = entry.txn.stamp.session;
+        let was_open = facts.history.entry(entry.prev).state.session(session).is_some();
+        match entry.txn.change {
+            Change::OpenSession { timeout_ms } => {
+                self.timeout = timeout_ms as Micros * MILLI;
+                self.opened_at = Some(entry.proposal.at);
+            }
+            Change::CloseSession { is_requested } if was_open => {
+                self.ended = Some(entry.zxid());
+                if !is_requested && !self.may_end_early {
+                    return self
+                        .check_early(entry, facts)
+                        .map_err(|problem| format!("expiry: session {session:#x} {problem}"));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks an open session of an ensemble that is healthy.
+    ///
+    /// # Errors
+    /// If it should have expired.
+    pub fn check_overdue(&self, session: Session, healthy_since: Micros, facts: Facts<'_>) -> Result<(), String> {
+        let Facts { now, rules, .. } = facts;
+        let silent_since = self.last_sent_at.max(healthy_since).max(self.opened_at.unwrap_or(0));
+        // A proxy moves a session only within two thirds of a timeout after its client's last request.
+        let renewal = if self.is_proxied { self.timeout * 2 / 3 } else { 0 };
+        let lifetime = renewal + self.timeout + self.clock_error(facts) + rules.timing.tick;
+        if now > silent_since + lifetime + report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max {
+            let (silence, timeout) = (ms(now - silent_since), ms(self.timeout));
+            return Err(format!(
+                "expiry: session {session:#x} is open after {silence} of silence, but its timeout is {timeout}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns its timeout.
+    pub fn timeout(&self) -> Micros {
+        self.timeout
+    }
+
+    /// Returns whether a committed transaction has opened it.
+    pub fn was_opened(&self) -> bool {
+        self.opened_at.is_some()
+    }
+
+    /// Returns whether the committed history up to `zxid` closes it.
+    pub fn has_ended_by(&self, zxid: Zxid, history: &History) -> bool {
+        self.ended.is_some_and(|ended| ended <= zxid && history.is_committed(ended))
+    }
+
+    /// Returns whether it may have been ending at the time `at`.
+    pub fn may_have_ended_at(&self, at: Micros, facts: Facts<'_>) -> bool {
+        let is_closing = self.closing_at.is_some_and(|closing_at| closing_at <= at + PROCESSING_TIME);
+        // A local session ends without a transaction. Any other waits for one while the disk is full.
+        let may_end_unlogged =
+            facts.rules.service.has_local_sessions || facts.rules.may_fill_disk || !self.was_opened();
+        let last = self.contacts.iter().rfind(|contact| contact.answered_at <= at);
+        let is_silent =
+            last.is_none_or(|last| at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.timeout);
+        self.may_end_early || is_closing || (may_end_unlogged && is_silent)
+    }
+
+    /// Returns whether a leader may regard it as expired.
+    pub fn may_have_expired(&self, facts: Facts<'_>) -> bool {
+        let may_wait_for_log = facts.healthy_since().is_none_or(|since| facts.now < since + self.timeout);
+        let is_old =
+            self.opened_at.is_none_or(|opened_at| facts.now + self.tolerance(facts) >= opened_at + self.timeout);
+        self.may_have_ended_at(facts.now, facts) || (may_wait_for_log && is_old)
+    }
+
+    fn check_early(&self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
+        let Proposal { at, term_began, .. } = entry.proposal;
+        let earlier = || self.contacts.iter().rev().filter(|contact| contact.answered_at <= at);
+        let known = earlier().find(|contact| contact.has_reached_leader || is_reported(contact, entry, facts));
+        let known_at = known.map_or(0, |contact| contact.sent_at).max(term_began).max(self.opened_at.unwrap_or(0));
+        let old = earlier().find(|contact| contact.answered_at + UNREPORTED_MAX + self.timeout / 20 <= at);
+        let silent_since = known_at.max(old.map_or(0, |contact| contact.sent_at).saturating_sub(UNREPORTED_MAX));
+        if at + self.tolerance(facts) < silent_since + self.timeout {
+            let (silence, timeout) = (ms(at - silent_since), ms(self.timeout));
+            return Err(format!("expires at {} after {silence} of silence, but its timeout is {timeout}", ms(at)));
+        }
+        Ok(())
+    }
+
+    /// Returns how much too early it may expire although the leader knows its last contact.
+    fn tolerance(&self, facts: Facts<'_>) -> Micros {
+        self.timeout / REPORTS_PER_TIMEOUT + self.clock_error(facts) + TURN_TIME
+    }
+
+    /// Returns how far a server's clock may be off within a timeout.
+    fn clock_error(&self, facts: Facts<'_>) -> Micros {
+        let drifts = facts.rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
+        self.timeout / if drifts { 8 } else { 1000 }
+    }
+}
+
+/// Returns whether the leader that has proposed `entry` must have learned of a contact by then.
+fn is_reported(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
+    let Facts { rules, roles, .. } = facts;
+    let (from, to) = (contact.sent_at, contact.answered_at + report_time(facts));
+    let is_in_term =
+        |member| rules.is_standalone || roles.steady_epoch(member, from, to) == Some(epoch_of(entry.zxid()));
+    let (members, is_steady) = match contact.server {
+        Some(member) => (1 << member | 1 << entry.proposal.leader, is_in_term(member)),
+        None => (rules.all_servers(), (0..rules.servers).all(is_in_term)),
+    };
+    to <= entry.proposal.at && is_steady && rules.plan.is_undisturbed(members, from, to)
+}
+
+/// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the answer.
+fn report_time(Facts { rules, .. }: Facts<'_>) -> Micros {
+    rules.timing.heartbeat + PROCESSING_TIME + 2 * rules.latency_max
+}

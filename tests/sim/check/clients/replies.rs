@@ -1,0 +1,243 @@
+//! Compares one reply with what the model predicts at its zxid.
+
+use support::wire::code::{BAD_ARGUMENTS, NO_AUTH, NOT_READ_ONLY, SYSTEM_ERROR};
+
+use super::connection::Pending;
+use super::writes::Author;
+use super::{Route, SessionRecord};
+use crate::check::Facts;
+use crate::check::event::Change;
+use crate::check::history::Entry;
+use crate::model::acl::{self, Acl};
+use crate::model::execute::{Caller, Prediction, is_equivalent};
+use crate::model::limits::acl_bytes;
+use crate::model::request::{Action, Mode, Op, OpResult, Request};
+use crate::model::state::{Edit, State};
+use crate::model::{CONFIG, Session, Zxid};
+
+/// The errors of a reconfig that depend on the state of the members: an invalid list, no quorum, and one in progress.
+const RECONFIG_ERRORS: [i32; 3] = [BAD_ARGUMENTS, -13, -14];
+/// The error of a write whose session is closing.
+const SESSION_EXPIRED: i32 = -112;
+/// The most that one member counts towards the data limit, in the member list.
+const MEMBER_BYTES: u64 = 80;
+
+/// A reply with its circumstances.
+#[derive(Clone, Copy)]
+pub struct Reply<'a> {
+    /// The request.
+    pub pending: &'a Pending,
+    /// The zxid in its header.
+    pub zxid: Zxid,
+    /// Its results.
+    pub results: &'a [OpResult],
+    /// The zxid of the connection's previous reply.
+    pub previous: Zxid,
+    /// The connection's session.
+    pub session: Session,
+    /// The connection.
+    pub route: Route,
+}
+
+impl Reply<'_> {
+    /// Checks the reply of a server that has a leader. Returns whether the transaction at its zxid carries out the request.
+    ///
+    /// # Errors
+    /// If the model does not allow it.
+    pub fn check(self, record: &SessionRecord, facts: Facts<'_>) -> Result<bool, String> {
+        if !facts.history.is_committed(self.zxid) {
+            return Err("lost write: the reply reflects a transaction that is not committed".to_owned());
+        }
+        let entry = facts.history.entry(self.zxid);
+        if !self.pending.request.is_write() {
+            self.check_sync(facts)?;
+            return self.check_read(&entry.state, facts).map(|()| false);
+        }
+        if self.results.iter().all(Result::is_ok) {
+            return self.check_success(entry, facts);
+        }
+        let is_refused = match self.results {
+            [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk,
+            [Err(SESSION_EXPIRED)] => record.lifetime.may_have_expired(facts),
+            _ => false,
+        };
+        if !is_refused {
+            self.check_own(entry)?;
+            self.check_failure(entry, facts)?;
+        }
+        Ok(false)
+    }
+
+    /// Checks the reply of a read-only server, whose state may never be committed. Returns false, as no write succeeds.
+    ///
+    /// # Errors
+    /// If the model does not allow it.
+    pub fn check_read_only(self, facts: Facts<'_>) -> Result<bool, String> {
+        let request = &*self.pending.request;
+        if (request.is_write() || request.is_sync()) && *request != Request::Close {
+            let is_refused = self.results == [Err(NOT_READ_ONLY)];
+            return if is_refused { Ok(false) } else { Err("read-only: the request is not refused".to_owned()) };
+        }
+        // A member of an earlier ensemble has a state that is no longer known.
+        let Some(entry) = facts.history.get(self.zxid) else { return Ok(false) };
+        self.check_read(&entry.state, facts).map(|()| false)
+    }
+
+    /// A sync reflects everything that was committed when it was sent, and a quorum has confirmed the leader since.
+    fn check_sync(self, facts: Facts<'_>) -> Result<(), String> {
+        if !self.pending.request.is_sync() {
+            return Ok(());
+        }
+        if self.zxid < self.pending.committed {
+            return Err("stale sync: the reply lacks a transaction that was committed before the request".to_owned());
+        }
+        let served = |member| facts.roles.of(member).iter().rev().find_map(|(_, role)| role.epoch());
+        let Some(epoch) = self.route.server.and_then(served) else { return Ok(()) };
+        if epoch < self.pending.epoch {
+            return Err(format!("stale sync: the deposed leader of epoch {epoch} answers"));
+        }
+        let confirming = facts.roles.confirming_since(self.pending.sent_at, self.pending.epoch);
+        if !facts.rules.is_dynamic && !facts.rules.members.has_quorum(confirming) {
+            return Err(format!("stale sync: only {confirming:#b} have confirmed the leader since the request"));
+        }
+        Ok(())
+    }
+
+    fn check_read(self, state: &State, facts: Facts<'_>) -> Result<(), String> {
+        let request = &*self.pending.request;
+        match request {
+            _ if request.reads_flags() => {
+                let flags = self.results[0].as_ref().ok().and_then(|output| output.data.as_ref());
+                let is_right = flags.is_some_and(|flags| flags.bytes() == facts.rules.service.offered.flags());
+                if is_right { Ok(()) } else { Err(format!("dialect: the flags are {flags:x?}")) }
+            }
+            Request::One(Op { action: Action::CheckWatches(_) | Action::RemoveWatches(_), .. }) => Ok(()),
+            Request::One(Op { path, .. }) if &**path == CONFIG => Ok(()),
+            Request::Control(_) => Ok(()),
+            _ => self.compare(&self.caller(facts).read(request, state)),
+        }
+    }
+
+    fn check_success(self, entry: &Entry, facts: Facts<'_>) -> Result<bool, String> {
+        let is_closed =
+            matches!(entry.txn.change, Change::CloseSession { .. }) && entry.txn.stamp.session == self.session;
+        // The end of a local session is no transaction.
+        let may_be_local = facts.rules.service.has_local_sessions && entry.state.session(self.session).is_none();
+        if *self.pending.request == Request::Close && !is_closed && may_be_local {
+            return Ok(false);
+        }
+        self.check_own(entry)?;
+        let author = Author { request: &self.pending.request, caller: self.caller(facts) };
+        match author.explain(entry, facts)? {
+            Some(prediction) => self.compare(&prediction.results).map(|()| true),
+            None => Ok(true),
+        }
+    }
+
+    /// Checks that `entry` is a new transaction of this session.
+    fn check_own(self, entry: &Entry) -> Result<(), String> {
+        if entry.txn.stamp.session != self.session {
+            Err(format!("lost write: the reply is {:x?}, but its zxid belongs to {:x?}", self.results, entry.txn))
+        } else if self.zxid == self.previous {
+            Err("session order: an earlier reply has reflected this write".to_owned())
+        } else if self.zxid <= self.pending.committed {
+            Err("real time: the write is ordered before one that was committed before its request".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_failure(self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
+        if !matches!(entry.txn.change, Change::Nothing) {
+            return Err(format!(
+                "exactly once: the reply is {:x?}, but the history has {:x?}",
+                self.results, entry.txn
+            ));
+        }
+        match (&*self.pending.request, self.results) {
+            (Request::Reconfig { .. }, [Err(code)]) if RECONFIG_ERRORS.contains(code) => Ok(()),
+            (Request::Reconfig { .. }, [Err(NO_AUTH)]) if !self.pending.rights.allow(&Acl([].into()), acl::WRITE) => {
+                Ok(())
+            }
+            (Request::Reconfig { .. } | Request::Close, _) => {
+                Err("results: the request cannot fail in this way".to_owned())
+            }
+            (request, _) => {
+                let author = Author { request, caller: self.caller(facts) };
+                let mut problem = None;
+                for prediction in author.predict(entry, facts) {
+                    let compared = self.compare(&prediction.results);
+                    if compared.is_ok() || self.is_at_data_limit(&prediction, entry, facts) {
+                        return Ok(());
+                    }
+                    problem = problem.or(compared.err());
+                }
+                Err(problem.expect("there is at least one prediction"))
+            }
+        }
+    }
+
+    /// Returns whether the reply reports the data limit, and the write may exceed that.
+    fn is_at_data_limit(self, prediction: &Prediction, entry: &Entry, Facts { rules, history, .. }: Facts<'_>) -> bool {
+        let (Some(limit_bytes), Some(edits)) = (rules.service.limits.data_bytes, &prediction.edits) else {
+            return false;
+        };
+        let before = entry.state.memory();
+        let after = prediction.state.memory();
+        // The server counts the ACLs of the state that it has applied, and a new one for each write in flight that has it.
+        let mut stored: Vec<&Acl> = Vec::new();
+        for (_, znode) in history.entry(entry.proposal.applied).state.znodes() {
+            if !stored.contains(&&znode.acl) {
+                stored.push(&znode.acl);
+            }
+        }
+        let in_flight = history.between(entry.proposal.applied, self.zxid).flat_map(|entry| match &entry.txn.change {
+            Change::Edits(edits) => &edits[..],
+            _ => &[],
+        });
+        let acls = stored.into_iter().chain(in_flight.chain(edits).filter_map(special_acl));
+        let most_bytes = after.bytes + rules.servers as u64 * MEMBER_BYTES + acls.map(acl_bytes).sum::<u64>();
+        let is_ordinary = |edit: &Edit| matches!(edit, Edit::Create { mode: Mode::Persistent | Mode::Ttl { .. }, .. });
+        let with_acl = || edits.iter().filter(|edit| special_acl(edit).is_some());
+        let allowed_bytes =
+            if with_acl().any(is_ordinary) { limit_bytes } else { after.allowed_bytes(before, limit_bytes) };
+        let grows = after.bytes > before.bytes || with_acl().next().is_some();
+        self.results.contains(&Err(SYSTEM_ERROR)) && grows && most_bytes > allowed_bytes
+    }
+
+    fn compare(self, predicted: &[OpResult]) -> Result<(), String> {
+        let may_lack_stat = self.route.server.is_none() && matches!(*self.pending.request, Request::Multi(_));
+        let is_right = |found: &OpResult, predicted: &OpResult| match (found, predicted) {
+            // A proxy that has recovered the reply to a multi does not know which creates return their stat.
+            (Ok(found), Ok(predicted)) if may_lack_stat && found.path.is_some() && found.stat.is_none() => {
+                found.path == predicted.path
+            }
+            _ => is_equivalent(found, predicted),
+        };
+        let right =
+            self.results.iter().zip(predicted).take_while(|(found, predicted)| is_right(found, predicted)).count();
+        let (found, predicted) = (self.results.get(right), predicted.get(right));
+        if found.is_none() && predicted.is_none() {
+            return Ok(());
+        }
+        let is_denied = self.results.contains(&Err(NO_AUTH)) || predicted == Some(&Err(NO_AUTH));
+        let check = if is_denied || *self.pending.request == Request::WhoAmI { "identities" } else { "results" };
+        let show = |result: Option<&OpResult>| match result {
+            Some(Err(code)) => format!("the error {code}"),
+            other => format!("{other:x?}"),
+        };
+        Err(format!("{check}: result {right} is {}, but the history implies {}", show(found), show(predicted)))
+    }
+
+    fn caller<'a>(&'a self, facts: Facts<'a>) -> Caller<'a> {
+        Caller { session: self.session, rights: &self.pending.rights, limits: &facts.rules.service.limits }
+    }
+}
+
+/// Returns the list that an edit stores, unless it is the open one.
+fn special_acl(edit: &Edit) -> Option<&Acl> {
+    match edit {
+        Edit::Create { acl, .. } | Edit::SetAcl { acl, .. } => Some(acl).filter(|acl| **acl != Acl::open()),
+        Edit::Delete { .. } | Edit::SetData { .. } => None,
+    }
+}

@@ -1,0 +1,305 @@
+//! Checks that a connection receives exactly the events that the history implies for its watches: each one once, in order, and
+//! before any reply that reflects it. Only the deletions at the end of a session may come in any order.
+//!
+//! A connection receives no event of a znode that it may not read, but that event still ends a one-shot watch. A proxy restores
+//! such a watch when it moves the session, so the watch becomes *uncertain*: it may fire, but need not.
+//!
+//! A move without history leaves a *gap*, for which setWatches reports less. It reports each changed one-shot watch once,
+//! without a zxid, in any order and with the type of the net change. It misses a znode that was created and deleted.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use support::wire::code::NO_WATCHER;
+
+use super::connection::Pending;
+use super::restoration::{Restoration, Withheld};
+use crate::check::event::{Change, ProxyEvent};
+use crate::check::history::History;
+use crate::model::acl::{self, Rights};
+use crate::model::request::{Action, Op, OpResult, Request, WatchKind, WatchSelector};
+use crate::model::state::{EventKind, Trigger};
+use crate::model::{Path, Zxid, ancestry};
+
+/// A notification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// Its transaction, or `None` if setWatches reports it.
+    pub zxid: Option<Zxid>,
+    /// Its type.
+    pub kind: EventKind,
+    /// Its znode.
+    pub path: Path,
+}
+
+/// Whether the server has a watch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Presence {
+    /// It has none.
+    #[default]
+    Absent,
+    /// The client cannot know.
+    Uncertain,
+    /// It has.
+    Certain,
+}
+
+/// The watches of a connection.
+#[derive(Debug, Default)]
+pub struct WatchSet(BTreeMap<Path, [Presence; WatchKind::ALL.len()]>);
+
+/// Follows the watches of one connection through its replies and events.
+pub struct Watcher {
+    watches: WatchSet,
+    /// The highest zxid that the connection has seen, and the events up to there that may still arrive.
+    seen: Zxid,
+    pending: VecDeque<Trigger>,
+    /// The rights that the server certainly applies.
+    confirmed: Rights,
+    /// The rights after each auth packet, with the zxid after which the server may apply them.
+    gained: Vec<(Zxid, Rights)>,
+    /// The events that have arrived before the reply to setWatches.
+    early: Vec<Event>,
+    withheld: Withheld,
+    /// The transactions that a proxy's setWatches has covered: those after the first zxid, and up to the second.
+    gaps: Vec<(Zxid, Zxid)>,
+    is_proxied: bool,
+}
+
+impl WatchSet {
+    /// Returns whether there is a watch.
+    pub fn get(&self, path: &str, kind: WatchKind) -> Presence {
+        self.0.get(path).map_or(Presence::Absent, |kinds| kinds[kind as usize])
+    }
+
+    /// Adds a watch. The server has one watch for an existing and a missing znode.
+    pub fn add(&mut self, path: Path, kind: WatchKind, presence: Presence) {
+        let kinds = self.0.entry(path).or_default();
+        if matches!(kind, WatchKind::Data | WatchKind::Exist) && presence == Presence::Certain {
+            kinds[..WatchKind::Child as usize].fill(Presence::Absent);
+        }
+        kinds[kind as usize] = presence;
+    }
+
+    /// Returns whether any watch reports an event.
+    pub fn firing(&self, kind: EventKind, path: &str) -> Presence {
+        let own = self.strongest(path, kind.one_shots()).max(self.get(path, WatchKind::Persistent));
+        let recursive = ancestry(path).filter(|_| kind != EventKind::ChildrenChanged);
+        recursive.map(|ancestor| self.get(ancestor, WatchKind::Recursive)).fold(own, Presence::max)
+    }
+
+    fn strongest(&self, path: &str, kinds: &[WatchKind]) -> Presence {
+        kinds.iter().map(|kind| self.get(path, *kind)).max().unwrap_or_default()
+    }
+
+    fn weaken(&mut self, path: &str, kinds: &[WatchKind], to: Presence) {
+        let Some(present) = self.0.get_mut(path) else { return };
+        for kind in kinds {
+            present[*kind as usize] = present[*kind as usize].min(to);
+        }
+    }
+}
+
+impl Watcher {
+    /// Creates the state of a new connection, whose client has seen the zxid `seen`.
+    pub fn new(seen: Zxid, rights: Rights, is_proxied: bool) -> Watcher {
+        Watcher {
+            watches: WatchSet::default(),
+            seen,
+            pending: VecDeque::new(),
+            gained: vec![(0, rights.clone())],
+            confirmed: rights,
+            early: Vec::new(),
+            withheld: Withheld::default(),
+            gaps: Vec::new(),
+            is_proxied,
+        }
+    }
+
+    /// Records an auth packet, after which the connection has these rights.
+    pub fn on_auth(&mut self, rights: Rights) {
+        self.gained.push((self.seen, rights));
+    }
+
+    /// Handles what a proxy does for the connection.
+    pub fn on_proxy_event(&mut self, event: ProxyEvent, history: &History) {
+        match (event, self.gained.get_mut(1), self.gaps.last_mut()) {
+            (ProxyEvent::AuthForwarded(member), Some((after, _)), _) => *after = history.applied_by(member).max(*after),
+            (ProxyEvent::GapBegins(after), ..) => self.gaps.push((after, Zxid::MAX)),
+            (ProxyEvent::GapEnds(upto), _, Some(gap)) => gap.1 = upto,
+            _ => {}
+        }
+    }
+
+    /// Checks a notification. If the connection `is_restoring` watches, that waits for the reply.
+    ///
+    /// # Errors
+    /// If it is not the next one that the watches imply.
+    pub fn on_event(&mut self, event: Event, is_restoring: bool, history: &History) -> Result<(), String> {
+        if is_restoring {
+            self.early.push(event);
+            return Ok(());
+        }
+        let is_expected = match event.zxid {
+            Some(zxid) => self.on_trigger(zxid, &event, history)?,
+            None => self.on_missed(&event, history),
+        };
+        if is_expected {
+            Ok(())
+        } else {
+            Err(format!("extra event: {event:x?} is repeated, late, secret or not watched"))
+        }
+    }
+
+    /// Handles the reply to a request, which has this zxid and this first result.
+    ///
+    /// # Errors
+    /// If an event should have preceded it, or a later event did.
+    pub fn on_reply(
+        &mut self,
+        pending: &Pending,
+        zxid: Zxid,
+        result: &OpResult,
+        history: &History,
+    ) -> Result<(), String> {
+        if zxid < self.seen {
+            return Err(format!("going back: an event has reflected {:#x}", self.seen));
+        }
+        let gained = self.gained.iter().find(|(_, rights)| *rights == pending.rights);
+        let auth_after = gained.map_or(0, |(after, _)| history.last_upto(*after));
+        self.withheld.check_released(&pending.rights, auth_after, zxid, history)?;
+        self.advance(zxid, history);
+        self.skip(self.pending.len(), history)?;
+        self.confirmed = pending.rights.clone();
+        match &*pending.request {
+            Request::SetWatches { after, watches } => {
+                let restoration = Restoration::new(*after as Zxid, zxid, &pending.rights, self.is_proxied, history);
+                restoration.check(watches, &std::mem::take(&mut self.early), &mut self.watches, &mut self.withheld)?;
+            }
+            Request::One(Op { path, action: Action::CheckWatches(selector) }) => {
+                self.check_presence(path, *selector, result)?
+            }
+            Request::One(Op { path, action: Action::RemoveWatches(selector) }) => {
+                self.check_presence(path, *selector, result)?;
+                let rest = if result.is_err() && self.is_proxied { Presence::Uncertain } else { Presence::Absent };
+                self.watches.weaken(path, selector.kinds(), rest);
+            }
+            // A filtered list sets its watch even if it may not read a child. A proxy cannot tell, and may forget it.
+            Request::One(Op { path, action: Action::GetChildren { watch: true, .. } }) if result.is_err() => {
+                let znode = history.entry(zxid).state.get(path);
+                if znode.is_some_and(|znode| pending.rights.allow(&znode.acl, acl::READ)) {
+                    let presence = if self.is_proxied { Presence::Uncertain } else { Presence::Certain };
+                    self.watches.add(
+                        path.clone(),
+                        WatchKind::Child,
+                        presence.max(self.watches.get(path, WatchKind::Child)),
+                    );
+                }
+            }
+            request => {
+                if let Some((kind, path)) = request.watch_set(result) {
+                    self.watches.add(path, kind, Presence::Certain);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn check_presence(&self, path: &str, selector: WatchSelector, result: &OpResult) -> Result<(), String> {
+        match (self.watches.strongest(path, selector.kinds()), result) {
+            (Presence::Certain | Presence::Uncertain, Ok(_)) => Ok(()),
+            (Presence::Absent | Presence::Uncertain, Err(NO_WATCHER)) => Ok(()),
+            (presence, _) => Err(format!("results: the watch is {presence:?}, but the result is {result:?}")),
+        }
+    }
+
+    /// Returns whether an event with a zxid is expected.
+    fn on_trigger(&mut self, zxid: Zxid, event: &Event, history: &History) -> Result<bool, String> {
+        if !history.is_committed(zxid) {
+            return Ok(false);
+        }
+        self.advance(zxid, history);
+        let is_same =
+            |trigger: &Trigger| trigger.zxid == zxid && trigger.kind == event.kind && trigger.path == event.path;
+        let Some(place) = self.pending.iter().position(|it| is_same(it) && self.may_read(it)) else { return Ok(false) };
+        self.pending.remove(place);
+        let is_unordered = matches!(history.entry(zxid).txn.change, Change::CloseSession { .. });
+        let earlier = if is_unordered { self.pending.partition_point(|trigger| trigger.zxid < zxid) } else { place };
+        // A move in the middle of a transaction restores an uncertain watch, whose event then comes late.
+        let may_come_late =
+            |it: &&Trigger| it.zxid == zxid && self.watches.firing(it.kind, &it.path) == Presence::Uncertain;
+        let late: Vec<Trigger> = self.pending.range(..earlier).filter(may_come_late).cloned().collect();
+        self.skip(earlier, history).map_err(|problem| format!("{problem} before {event:x?}"))?;
+        for trigger in late.into_iter().rev().filter(|_| self.is_proxied) {
+            self.pending.push_front(trigger);
+        }
+        let is_watched = self.watches.firing(event.kind, &event.path) != Presence::Absent;
+        self.watches.weaken(&event.path, event.kind.one_shots(), Presence::Absent);
+        Ok(is_watched)
+    }
+
+    /// Returns whether an event without a zxid is expected: one that was withheld, or one of a gap.
+    fn on_missed(&mut self, event: &Event, history: &History) -> bool {
+        let (_, rights) = self.gained.last().expect("a connection starts with rights");
+        let was_withheld = self.withheld.release(event, rights, self.seen, history);
+        if !self.is_proxied {
+            return was_withheld;
+        }
+        let kinds = event.kind.one_shots();
+        let mut changes = self.pending.iter().chain(history.triggers(self.seen, Zxid::MAX));
+        let is_explained = match self.watches.strongest(&event.path, kinds) {
+            Presence::Absent => false,
+            Presence::Uncertain => true,
+            Presence::Certain => changes.any(|trigger| trigger.path == event.path && self.gap_of(trigger).is_some()),
+        };
+        // A deletion is reported once for each list of setWatches that has the path.
+        let may_be_other_watch = was_withheld || event.kind == EventKind::Deleted;
+        self.watches.weaken(
+            &event.path,
+            kinds,
+            if may_be_other_watch { Presence::Uncertain } else { Presence::Absent },
+        );
+        was_withheld || is_explained
+    }
+
+    fn advance(&mut self, zxid: Zxid, history: &History) {
+        if !self.watches.0.is_empty() {
+            self.pending.extend(history.triggers(self.seen, zxid).cloned());
+        }
+        self.seen = self.seen.max(zxid);
+    }
+
+    /// Drops the first `count` pending events, none of which may be due.
+    fn skip(&mut self, count: usize, history: &History) -> Result<(), String> {
+        for _ in 0..count {
+            let trigger = self.pending.pop_front().expect("the caller has counted it");
+            let is_watched = self.watches.firing(trigger.kind, &trigger.path) == Presence::Certain;
+            if is_watched && self.confirmed.allow(&trigger.acl, acl::READ) && !self.may_be_hidden(&trigger, history) {
+                return Err(format!("lost event: {trigger:x?} did not arrive"));
+            }
+            let rest = if self.is_proxied { Presence::Uncertain } else { Presence::Absent };
+            self.watches.weaken(&trigger.path, trigger.kind.one_shots(), rest);
+        }
+        Ok(())
+    }
+
+    fn may_read(&self, trigger: &Trigger) -> bool {
+        self.gained.iter().any(|(after, rights)| trigger.zxid > *after && rights.allow(&trigger.acl, acl::READ))
+    }
+
+    /// Returns whether a gap may hide an event, because its znode is deleted or becomes unreadable in that gap.
+    fn may_be_hidden(&self, trigger: &Trigger, history: &History) -> bool {
+        let Some((_, upto)) = self.gap_of(trigger) else { return false };
+        history.between(trigger.zxid - 1, upto).any(|entry| match entry.state.get(&trigger.path) {
+            Some(znode) => !self.confirmed.allow(&znode.acl, acl::READ),
+            None => trigger.kind == EventKind::Created,
+        })
+    }
+
+    fn gap_of(&self, trigger: &Trigger) -> Option<(Zxid, Zxid)> {
+        self.gaps
+            .iter()
+            .copied()
+            .filter(|(after, upto)| *after < trigger.zxid && trigger.zxid <= *upto)
+            .max_by_key(|gap| gap.1)
+    }
+}

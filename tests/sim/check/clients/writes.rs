@@ -1,0 +1,163 @@
+//! Checks that the transactions of a session carry out its requests: in order, each at most once, and nothing else.
+//!
+//! A reply names its transaction. A transaction without a reply is matched with the first request that could have caused it,
+//! so no xid is needed, which clients restart and proxies replace.
+//!
+//! Invariant: a write takes effect after all earlier replies of its session, and before the reply to a later write or sync.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::SessionRecord;
+use crate::check::Facts;
+use crate::check::event::Change;
+use crate::check::history::Entry;
+use crate::model::acl::{self, Acl, Rights};
+use crate::model::execute::{Caller, Prediction, have_same_effect};
+use crate::model::request::Request;
+use crate::model::{Session, Zxid};
+
+/// The requests of one session, in the order in which they were sent on all its connections.
+#[derive(Default)]
+pub struct RequestLog(Vec<Logged>);
+
+struct Logged {
+    request: Rc<Request>,
+    rights: Rights,
+    /// The zxid of its reply.
+    answered: Option<Zxid>,
+    /// Whether the transaction with that zxid carries it out.
+    is_applied: bool,
+}
+
+/// A write with its sender.
+#[derive(Clone, Copy)]
+pub struct Author<'a> {
+    /// The write.
+    pub request: &'a Request,
+    /// Its sender.
+    pub caller: Caller<'a>,
+}
+
+impl RequestLog {
+    /// Adds a request, and returns its place.
+    pub fn push(&mut self, request: Rc<Request>, rights: Rights) -> usize {
+        self.0.push(Logged { request, rights, answered: None, is_applied: false });
+        self.0.len() - 1
+    }
+
+    /// Records the reply to a request.
+    pub fn on_answered(&mut self, index: usize, zxid: Zxid, is_applied: bool) {
+        self.0[index].answered = Some(zxid);
+        self.0[index].is_applied = is_applied;
+    }
+
+    fn check(&self, session: Session, entries: &[&Entry], facts: Facts<'_>) -> Result<(), String> {
+        let mut next = 0;
+        for entry in entries {
+            let zxid = entry.zxid();
+            let is_before_reply = |logged: &Logged| logged.answered.is_none_or(|answered| answered < zxid);
+            let end = next + self.0[next..].iter().take_while(|logged| is_before_reply(logged)).count();
+            if self.0.get(end).is_some_and(|logged| logged.is_applied && logged.answered == Some(zxid)) {
+                next = end + 1;
+                continue;
+            }
+            let is_barrier =
+                |logged: &Logged| logged.answered.is_some() && (logged.is_applied || logged.request.is_sync());
+            let start = self.0[next..end].iter().rposition(is_barrier).map_or(next, |barrier| next + barrier + 1);
+            let is_cause = |index: &usize| self.0[*index].may_have_caused(session, entry, facts);
+            match ((start..end).find(is_cause), (next..start).find(is_cause)) {
+                (Some(index), _) => next = index + 1,
+                (None, Some(index)) => {
+                    let request = &self.0[index].request;
+                    return Err(format!(
+                        "late write: {request:x?} takes effect at {zxid:#x}, after a later sync or write"
+                    ));
+                }
+                (None, None) => {
+                    let txn = &entry.txn;
+                    return Err(format!("session order: {txn:x?} repeats or overtakes a request, or differs from it"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Logged {
+    fn may_have_caused(&self, session: Session, entry: &Entry, facts: Facts<'_>) -> bool {
+        let caller = Caller { session, rights: &self.rights, limits: &facts.rules.service.limits };
+        let author = Author { request: &self.request, caller };
+        self.answered.is_none() && self.request.is_write() && author.explain(entry, facts).is_ok()
+    }
+}
+
+impl<'a> Author<'a> {
+    /// Predicts a write to znodes that is ordered as `entry`, once for each state that the leader may have applied by then.
+    pub fn predict(self, entry: &'a Entry, Facts { history, .. }: Facts<'a>) -> impl Iterator<Item = Prediction> {
+        let before = &history.entry(entry.prev).state;
+        let applied = history.lineage(entry.prev).take_while(|earlier| earlier.zxid() >= entry.proposal.applied);
+        applied.map(move |applied| self.caller.write(self.request, before, &applied.state, entry.txn.stamp))
+    }
+
+    /// Checks that `entry` carries out the write. Returns the prediction for a write to znodes.
+    ///
+    /// # Errors
+    /// If it does something else.
+    pub fn explain(self, entry: &'a Entry, facts: Facts<'a>) -> Result<Option<Prediction>, String> {
+        let differs = |expected| format!("effects: the history has {:x?}, but the model has {expected}", entry.txn);
+        match (self.request, &entry.txn.change) {
+            (Request::Close, Change::CloseSession { is_requested: true }) => Ok(None),
+            (Request::Reconfig { joining, leaving }, Change::Members(list)) => {
+                // The first list is the first leader's, which only the checks of quorums know.
+                let before = facts.history.entry(entry.prev).members.as_ref().map_or(list, |change| &change.list);
+                let expected = before.reconfigured(joining.as_deref(), leaving.as_deref());
+                let is_allowed = self.caller.rights.allow(&Acl([].into()), acl::WRITE);
+                if is_allowed && expected == **list {
+                    Ok(None)
+                } else {
+                    Err(differs(format!("{expected:?} or no permission")))
+                }
+            }
+            (Request::One(_) | Request::Multi(_), Change::Edits(edits)) => {
+                let has_edits =
+                    |it: &Prediction| it.edits.as_ref().is_some_and(|expected| have_same_effect(expected, edits));
+                let first = || self.predict(entry, facts).next().map(|it| (it.results, it.edits));
+                self.predict(entry, facts).find(has_edits).map(Some).ok_or_else(|| differs(format!("{:?}", first())))
+            }
+            _ => Err(differs("another kind of transaction".to_owned())),
+        }
+    }
+}
+
+/// Checks the committed transactions of all sessions.
+///
+/// # Errors
+/// If one has no request.
+pub fn check_all(sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) -> Result<(), String> {
+    let history = facts.history;
+    let mut by_session: BTreeMap<Session, Vec<&Entry>> = BTreeMap::new();
+    for entry in history.between(0, Zxid::MAX) {
+        let session = entry.txn.stamp.session;
+        let is_requested = match entry.txn.change {
+            Change::Edits(_) | Change::Members(_) => true,
+            // A leader logs a late close of a session that has ended, as ZooKeeper does.
+            Change::CloseSession { is_requested } => {
+                is_requested && history.entry(entry.prev).state.session(session).is_some()
+            }
+            _ => false,
+        };
+        if is_requested {
+            by_session.entry(session).or_default().push(entry);
+        }
+    }
+    for (session, entries) in by_session {
+        let requests = &sessions.get(&session).ok_or_else(|| format!("sessions: no client has {session:#x}"))?.requests;
+        let has_seen_lost =
+            requests.0.iter().filter_map(|logged| logged.answered).any(|zxid| !history.is_committed(zxid));
+        if !has_seen_lost {
+            requests.check(session, &entries, facts)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,179 @@
+//! What servers and proxies report to the checks.
+
+use std::hash::{Hash, Hasher};
+use std::rc::Rc;
+
+use super::contents::Contents;
+use super::members::MemberList;
+use crate::files::{OnDisk, Stored};
+use crate::model::state::{Edit, Stamp};
+use crate::model::{Path, Zxid};
+use crate::network::NodeId;
+use crate::stream::StreamId;
+
+/// A report. Its subject is the node that reports it.
+#[derive(Clone, Debug, Hash)]
+pub enum CheckEvent {
+    /// A leader proposes a transaction.
+    Proposed {
+        /// The transaction.
+        txn: Rc<Txn>,
+        /// The zxid of the preceding one.
+        prev: Zxid,
+        /// A transaction that the leader had applied before it prepared this one.
+        applied: Zxid,
+    },
+    /// A member applies a transaction.
+    Applied {
+        /// The transaction, and the tree after it.
+        position: Position,
+        /// The digest of the encoded transaction.
+        payload: u64,
+        /// Whether clients can see it. A member that is catching up may apply transactions that are never committed.
+        is_committed: bool,
+    },
+    /// A member has loaded a tree, at its start or to replace another.
+    Loaded(Position),
+    /// Everything in a member's tree.
+    Contents(Rc<Contents>),
+    /// A member starts to serve clients, so its whole history is committed.
+    Serving {
+        /// Its tree.
+        position: Position,
+        /// Its epoch.
+        epoch: u32,
+        /// Whether it is the leader, or standalone.
+        leads: bool,
+    },
+    /// A member stops serving clients.
+    Idle,
+    /// A standalone server has restarted. It will reuse the zxids after this one, which it had not logged.
+    ReusesZxids(Zxid),
+    /// `recover` or `restore` has made the history that ends with this transaction the ensemble's.
+    Rewound(Zxid),
+    /// The durable files of a server have changed.
+    OnDisk(OnDisk),
+    /// A member takes part in an election.
+    Votes {
+        /// The end of its history.
+        last: Zxid,
+    },
+    /// A learner sends ACKEPOCH.
+    Promised(Promise),
+    /// A learner sends ACK. A zxid with the counter 0 acknowledges the epoch's initial history.
+    Acknowledged(Zxid),
+    /// A learner answers a confirmation round.
+    Confirms,
+    /// A member has an epoch's initial history, and starts to store the epoch.
+    AdoptsEpoch(Adoption),
+    /// A member logs a new member list.
+    LogsMembers {
+        /// The transaction with that list.
+        zxid: Zxid,
+        /// The version of the list that the member regards as committed.
+        committed: Zxid,
+    },
+    /// The leader has told a member to truncate its log after this transaction.
+    Truncates(Zxid),
+    /// A member has recovered this from its disk at its start.
+    Recovered(Stored),
+    /// A member has found at its start that its data is damaged.
+    FoundDamage,
+    /// A member starts with a new, empty directory.
+    Wiped,
+    /// A server or a proxy starts to connect.
+    Dialed,
+    /// A server or a proxy has logged this many lines.
+    Logged(u32),
+    /// A proxy acts for the client on this connection.
+    Proxied(StreamId, ProxyEvent),
+}
+
+/// The state of a tree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Position {
+    /// Its last transaction.
+    pub zxid: Zxid,
+    /// Its digest.
+    pub digest: u64,
+}
+
+/// A learner's promise to reject the leaders of older epochs.
+#[derive(Clone, Copy, Debug, Hash)]
+pub struct Promise {
+    /// The leader's epoch.
+    pub epoch: u32,
+    /// The leader.
+    pub leader: NodeId,
+    /// The end of the history that the learner reports.
+    pub last: Zxid,
+    /// Whether the learner had not promised this epoch before.
+    pub is_new: bool,
+}
+
+/// The adoption of an epoch.
+#[derive(Clone, Debug, Hash)]
+pub struct Adoption {
+    /// The epoch.
+    pub epoch: u32,
+    /// The member's last transaction.
+    pub last: Zxid,
+    /// Whether a snapshot from the leader also replaces the member's state.
+    pub is_state_new: bool,
+    /// The member list that the member regards as committed.
+    pub members: Rc<MemberList>,
+}
+
+/// What a proxy does for a client.
+#[derive(Clone, Copy, Debug, Hash)]
+pub enum ProxyEvent {
+    /// It passes an auth packet to this server, and has not done so before.
+    AuthForwarded(NodeId),
+    /// It sends a plain setWatches, which asks for the changes after this zxid.
+    GapBegins(Zxid),
+    /// The member has answered that setWatches at this zxid.
+    GapEnds(Zxid),
+}
+
+/// A transaction.
+#[derive(Debug, Default)]
+pub struct Txn {
+    /// Its zxid, time and session.
+    pub stamp: Stamp,
+    /// What it does.
+    pub change: Change,
+    /// The digest of its encoding.
+    pub payload: u64,
+    /// The digest that the leader predicts for the tree. A failed write has none.
+    pub digest: Option<u64>,
+}
+
+/// The effect of a transaction.
+#[derive(Debug, Default)]
+pub enum Change {
+    /// None, because it is a failed write or a fence. So is everything but a reconfig in a scenario.
+    #[default]
+    Nothing,
+    /// It carries out a client's write. There are no edits if that only checks.
+    Edits(Vec<Edit>),
+    /// It deletes a container or a TTL znode.
+    Reap(Path),
+    /// It opens its session.
+    OpenSession {
+        /// The session's timeout.
+        timeout_ms: i32,
+    },
+    /// It closes its session.
+    CloseSession {
+        /// Whether the session's client has asked for that.
+        is_requested: bool,
+    },
+    /// It changes the members.
+    Members(Rc<MemberList>),
+}
+
+impl Hash for Txn {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.payload.hash(hasher);
+    }
+}

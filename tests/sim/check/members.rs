@@ -1,0 +1,82 @@
+//! Member lists and their quorums. It shares no code with the server.
+
+use std::collections::BTreeMap;
+
+use crate::network::{NodeId, NodeSet, contains};
+
+/// A member list. A server's id is its node plus one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct MemberList {
+    /// The members that vote.
+    pub voters: NodeSet,
+    /// The members that do not.
+    pub observers: NodeSet,
+    groups: Vec<NodeSet>,
+    weights: BTreeMap<NodeId, u64>,
+}
+
+impl MemberList {
+    /// Parses the lines of a dynamic configuration file.
+    ///
+    /// # Panics
+    /// If one is invalid.
+    pub fn parse(text: &str) -> MemberList {
+        let mut list = MemberList::default();
+        for line in text.lines() {
+            list.add(line);
+        }
+        list
+    }
+
+    /// Returns the list that a reconfig request makes of this one.
+    pub fn reconfigured(&self, joining: Option<&str>, leaving: Option<&str>) -> MemberList {
+        let mut list = self.clone();
+        for id in leaving.into_iter().flat_map(|ids| ids.split(',')) {
+            list.remove(node_of(id));
+        }
+        for line in joining.into_iter().flat_map(|lines| lines.split(',')) {
+            list.add(line);
+        }
+        list
+    }
+
+    /// Returns whether `nodes` contain more than half of the voters. With groups, they need more than half of the weight in
+    /// more than half of the groups that have any.
+    pub fn has_quorum(&self, nodes: NodeSet) -> bool {
+        if self.groups.is_empty() {
+            return 2 * (nodes & self.voters).count_ones() > self.voters.count_ones();
+        }
+        let counted: Vec<NodeSet> = self.groups.iter().copied().filter(|group| self.weight(*group) > 0).collect();
+        let won = counted.iter().filter(|group| 2 * self.weight(**group & nodes) > self.weight(**group));
+        2 * won.count() > counted.len()
+    }
+
+    fn weight(&self, nodes: NodeSet) -> u64 {
+        let members = (0..NodeSet::BITS as usize).filter(|node| contains(nodes & self.voters, *node));
+        members.map(|node| self.weights.get(&node).copied().unwrap_or(1)).sum()
+    }
+
+    fn add(&mut self, line: &str) {
+        let (key, value) = line.split_once('=').expect("a line has a key");
+        match key.split_once('.') {
+            Some(("server", id)) => {
+                let node = node_of(id);
+                self.remove(node);
+                let role = if value.contains(":observer") { &mut self.observers } else { &mut self.voters };
+                *role |= 1 << node;
+            }
+            Some(("group", _)) => self.groups.push(value.split(':').fold(0, |group, id| group | 1 << node_of(id))),
+            Some(("weight", id)) => _ = self.weights.insert(node_of(id), value.parse().expect("it is a number")),
+            _ => assert_eq!(key, "version"),
+        }
+    }
+
+    fn remove(&mut self, node: NodeId) {
+        self.voters &= !(1 << node);
+        self.observers &= !(1 << node);
+    }
+}
+
+fn node_of(id: &str) -> NodeId {
+    id.parse::<NodeId>().expect("an id is a number") - 1
+}

@@ -1,0 +1,310 @@
+//! Checks that every decision of a leader rests on the disks of a quorum, in each member list that is in effect.
+//!
+//! | When a leader | A quorum has |
+//! |---|---|
+//! | adopts its epoch | promised that epoch to it first, with intact data that is not newer than the leader's |
+//! | begins to serve | that epoch and its initial history on disk |
+//! | commits a transaction | that transaction on disk, and keeps it there |
+//!
+//! A wiped or damaged disk still counts for what it had, because a leader cannot know of that loss.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::event::{Adoption, Promise};
+use super::history::{History, MemberChange, epoch_of};
+use super::members::MemberList;
+use super::rules::Rules;
+use super::{Facts, ms};
+use crate::files::{OnDisk, Stored};
+use crate::model::Zxid;
+use crate::network::{NodeId, NodeSet, contains};
+use crate::schedule::{Micros, SECOND};
+
+/// The time within which two running members learn what data the other has.
+const INTRODUCTION_TIME: Micros = SECOND;
+/// For how many suspect timeouts empty members wait for a voter that does not answer.
+const GRACE_FACTOR: Micros = 6;
+
+/// The disks of all members, and their promises.
+#[derive(Debug)]
+pub struct Quorums {
+    /// The member list before the first change.
+    first: Rc<MemberList>,
+    /// Whether the first leader's list becomes that one. A server that is to join has a longer list than the others.
+    is_first_open: bool,
+    members: Vec<MemberDisk>,
+    /// For each epoch and leader, the intact members that have promised it, each with its history.
+    promises: BTreeMap<(u32, NodeId), Vec<(NodeId, Stored)>>,
+    /// The members that hold committed transactions of an earlier ensemble.
+    foreign: NodeSet,
+    /// The epochs that `recover` or `restore` has superseded.
+    superseded: BTreeSet<u32>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct MemberDisk {
+    stored: Stored,
+    /// What it had before it was last wiped or damaged.
+    lost: Stored,
+    /// Whether its files may be damaged at any time.
+    is_fragile: bool,
+    /// Whether it has lost data, and no leader has given it a new state yet.
+    has_forgotten: bool,
+}
+
+impl Quorums {
+    /// Creates the state of members with empty disks.
+    pub fn new(rules: &Rules) -> Quorums {
+        let damaged = rules.plan.damaged_disks();
+        let disk =
+            |member| MemberDisk { is_fragile: rules.is_scripted || contains(damaged, member), ..MemberDisk::default() };
+        Quorums {
+            first: Rc::clone(&rules.members),
+            is_first_open: rules.is_dynamic,
+            members: (0..rules.servers).map(disk).collect(),
+            promises: BTreeMap::new(),
+            foreign: 0,
+            superseded: BTreeSet::new(),
+        }
+    }
+
+    /// Returns what a member has on its disk.
+    pub fn stored(&self, member: NodeId) -> Stored {
+        self.members[member].stored
+    }
+
+    /// Records a change of a member's durable files.
+    ///
+    /// # Errors
+    /// If a committed transaction is no longer on a quorum.
+    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, history: &History) -> Result<(), String> {
+        let own = &mut self.members[member];
+        let before = std::mem::replace(&mut own.stored, disk.durable);
+        let (old, new) = (before.epochs, disk.durable.epochs);
+        own.has_forgotten &= new.generation <= old.generation && new.current <= old.current;
+        if disk.durable.last >= before.last {
+            return Ok(());
+        }
+        if own.is_fragile && before.last > own.lost.last {
+            own.lost = before;
+        }
+        self.check_commit(history.last(), history)
+            .map_err(|problem| format!("{problem}, since n{member} has dropped it"))
+    }
+
+    /// Records that a member has an empty disk.
+    pub fn on_wiped(&mut self, member: NodeId) {
+        let own = &mut self.members[member];
+        if own.stored != Stored::default() {
+            own.lost = std::mem::take(&mut own.stored);
+            own.has_forgotten = true;
+        }
+    }
+
+    /// Records that a member cannot read its data.
+    pub fn on_damage(&mut self, member: NodeId) {
+        self.members[member].has_forgotten = true;
+    }
+
+    /// Records that a member has read its data. A power failure can undo damage.
+    pub fn on_recovered(&mut self, member: NodeId) {
+        let own = &mut self.members[member];
+        own.has_forgotten &= own.stored.epochs.current == 0;
+    }
+
+    /// Records that the operator has accepted the loss of all other data.
+    pub fn on_rewound(&mut self) {
+        self.superseded.extend(self.promises.keys().map(|(epoch, _)| epoch));
+        for member in &mut self.members {
+            member.lost = Stored::default();
+            member.has_forgotten = false;
+        }
+    }
+
+    /// Records a learner's promise.
+    pub fn on_promise(&mut self, member: NodeId, promise: Promise) {
+        if promise.is_new {
+            let stored = self.stored(member);
+            self.promises.entry((promise.epoch, promise.leader)).or_default().push((member, stored));
+        }
+    }
+
+    /// Checks the moment at which a leader adopts its epoch.
+    ///
+    /// # Errors
+    /// If it lacks the promises of a quorum, or a committed transaction.
+    pub fn check_elected(&mut self, leader: NodeId, adoption: &Adoption, history: &History) -> Result<(), String> {
+        let Adoption { epoch, last, .. } = *adoption;
+        if self.is_first_open {
+            self.first = Rc::clone(&adoption.members);
+        }
+        let committed = history.last_upto(Zxid::from(epoch) << 32);
+        let is_deposed = history.last() > committed;
+        if !is_deposed && !history.includes(last, committed) {
+            return Err(format!(
+                "election: n{leader} begins epoch {epoch} at {last:#x}, without the committed {committed:#x}"
+            ));
+        }
+        let rank = |stored: Stored| (stored.epochs.current, stored.last);
+        let own = (self.stored(leader).epochs.current, last);
+        let mut promised = NodeSet::from(self.stored(leader).epochs.accepted >= epoch) << leader;
+        let mut not_ahead = promised;
+        for &(member, stored) in self.promises.get(&(epoch, leader)).into_iter().flatten() {
+            promised |= 1 << member;
+            not_ahead |= NodeSet::from(rank(stored) <= own) << member;
+        }
+        let intact = self.select(|member| !member.has_forgotten);
+        let (list, earlier) = self.lists_at(last, history);
+        let change = history.get(last).and_then(|entry| entry.members.as_deref());
+        let is_changing = change.is_some_and(|change| !history.is_committed(change.zxid));
+        // A voter that only the new list has may be ahead, because it cannot be elected itself.
+        let has_quorum = match earlier {
+            Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
+            // What only those have was not committed, if they are no quorum.
+            None if is_changing => list.has_quorum(promised & intact) && !list.has_quorum(!(not_ahead & intact)),
+            None => list.has_quorum(not_ahead & intact),
+        };
+        if has_quorum {
+            return Ok(());
+        }
+        Err(format!(
+            "election: n{leader} begins epoch {epoch} without a quorum of {list:?} and {earlier:?}: {promised:#b} have \
+             promised, {not_ahead:#b} are not ahead, and {intact:#b} have their data"
+        ))
+    }
+
+    /// Checks the moment at which a leader begins to serve, with the history up to `last`.
+    ///
+    /// # Errors
+    /// If no quorum has stored its epoch with that history.
+    pub fn check_established(
+        &mut self,
+        leader: NodeId,
+        epoch: u32,
+        last: Zxid,
+        history: &History,
+    ) -> Result<(), String> {
+        self.is_first_open = false;
+        // A member that has gone on to a later epoch may have dropped that history again.
+        let has_adopted = |it: Stored| it.epochs.accepted > epoch || history.includes(it.last, last);
+        let holders = self.select(|member| member.any_state(|it| it.epochs.current >= epoch && has_adopted(it)));
+        let (list, earlier) = self.lists_at(last, history);
+        match [Some(list), earlier].into_iter().flatten().find(|list| !list.has_quorum(holders)) {
+            Some(list) => {
+                Err(format!("quorum: n{leader} serves in epoch {epoch}, which only {holders:#b} of {list:?} have"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the moment at which a transaction is committed.
+    ///
+    /// # Errors
+    /// If no quorum has it on disk. A change of the members needs one in the old list and one in the new list.
+    pub fn check_commit(&self, zxid: Zxid, history: &History) -> Result<(), String> {
+        if zxid == 0 || self.superseded.contains(&epoch_of(zxid)) {
+            return Ok(());
+        }
+        let entry = history.entry(zxid);
+        let holders = self.holders(zxid, history);
+        let lists = [&history.entry(entry.prev).members, &entry.members].map(|change| self.list_of(change.as_deref()));
+        match lists.into_iter().find(|list| !list.has_quorum(holders)) {
+            Some(list) => {
+                Err(format!("quorum: {zxid:#x} is committed, but only {holders:#b} of {list:?} have it on disk"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the last list in the history up to `last`, and the one before it unless a quorum of both has the change.
+    fn lists_at<'a>(&'a self, last: Zxid, history: &'a History) -> (&'a MemberList, Option<&'a MemberList>) {
+        let Some(change) = history.get(last).and_then(|entry| entry.members.as_deref()) else {
+            return (&self.first, None);
+        };
+        let earlier = self.list_of(change.previous.as_deref());
+        let holders = self.holders(change.zxid, history);
+        let may_be_committed =
+            history.is_committed(change.zxid) || (earlier.has_quorum(holders) && change.list.has_quorum(holders));
+        (&change.list, (!may_be_committed).then_some(earlier))
+    }
+
+    fn list_of<'a>(&'a self, change: Option<&'a MemberChange>) -> &'a MemberList {
+        change.map_or(&self.first, |change| &change.list)
+    }
+
+    fn holders(&self, zxid: Zxid, history: &History) -> NodeSet {
+        self.select(|member| member.any_state(|stored| stored.last >= zxid && history.includes(stored.last, zxid)))
+    }
+
+    fn select(&self, is_selected: impl Fn(&MemberDisk) -> bool) -> NodeSet {
+        self.members.iter().enumerate().fold(0, |set, (node, member)| set | NodeSet::from(is_selected(member)) << node)
+    }
+}
+
+/// A majority that has lost its disks may found a new ensemble, but only if it cannot know of the old one.
+impl Quorums {
+    /// Returns whether a member holds data of an earlier ensemble, so that its reports are about another history.
+    pub fn is_foreign(&self, member: NodeId) -> bool {
+        contains(self.foreign, member)
+    }
+
+    /// Returns whether an adoption begins a new ensemble after a wipe of the majority.
+    pub fn is_founding_again(&self, leader: NodeId, adoption: &Adoption, history: &History) -> bool {
+        let wiped = self.select(|member| member.has_forgotten && member.stored.epochs.current == 0);
+        let has_past = history.last() != 0 || self.members.iter().any(|member| member.lost.epochs.current != 0);
+        adoption.last == 0 && has_past && contains(wiped, leader) && self.first.has_quorum(wiped)
+    }
+
+    /// Checks that the founders have waited for the other voters, and have met none that has data.
+    ///
+    /// # Errors
+    /// If they have not.
+    pub fn check_founding(&self, leader: NodeId, epoch: u32, facts: Facts<'_>) -> Result<(), String> {
+        let Facts { now, rules, history, roles } = facts;
+        let survivors = self.select(|member| history.last_upto(member.stored.last) != 0);
+        let uptime = |member| roles.running_since(member).map_or(0, |since| now - since);
+        let promised = self.promises.get(&(epoch, leader)).into_iter().flatten();
+        let founders = promised.map(|(member, _)| *member).filter(|member| !contains(survivors, *member));
+        let waited = founders.chain([leader]).map(uptime).max().unwrap_or(0);
+        let known = (0..rules.servers).filter(|member| contains(survivors, *member)).map(uptime).max();
+        if known.is_some_and(|known| known.min(uptime(leader)) > INTRODUCTION_TIME + 2 * rules.latency_max) {
+            return Err(format!("lineage: n{leader} founds a new ensemble, although a member with data is running"));
+        }
+        if known.is_some() && waited < GRACE_FACTOR * rules.timing.suspect_after * 9 / 10 {
+            return Err(format!("lineage: n{leader} founds a new ensemble after only {}", ms(waited)));
+        }
+        Ok(())
+    }
+
+    /// Records that a new ensemble replaces the one with this history.
+    pub fn on_new_ensemble(&mut self, history: &History) {
+        self.foreign = self.select(|member| history.last_upto(member.stored.last) != 0);
+        for (node, member) in self.members.iter_mut().enumerate() {
+            member.lost = Stored::default();
+            member.has_forgotten = contains(self.foreign, node);
+            if member.has_forgotten {
+                member.stored = Stored::default();
+            }
+        }
+    }
+
+    /// Checks a member that begins to serve.
+    ///
+    /// # Errors
+    /// If it has given up committed transactions of an earlier ensemble.
+    pub fn check_lineage(&self, member: NodeId) -> Result<(), String> {
+        if self.is_foreign(member) {
+            return Err(format!(
+                "lineage: n{member} had committed transactions, but has joined an ensemble without them"
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl MemberDisk {
+    fn any_state(&self, matches: impl Fn(Stored) -> bool) -> bool {
+        matches(self.stored) || matches(self.lost)
+    }
+}

@@ -1,0 +1,174 @@
+//! The role of each member at every time. It checks that each epoch has one leader.
+
+use std::collections::BTreeMap;
+
+use super::Facts;
+use crate::network::{NodeId, NodeSet};
+use crate::schedule::Micros;
+
+/// What a member is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Its process does not run, or has not loaded its state.
+    Down,
+    /// It has just loaded a tree, and does not serve yet.
+    Loading,
+    /// It has no leader.
+    Idle,
+    /// It serves clients.
+    Serving {
+        /// Its epoch.
+        epoch: u32,
+        /// Whether it is the leader, or standalone.
+        leads: bool,
+    },
+}
+
+/// The roles of all members.
+#[derive(Debug)]
+pub struct Roles {
+    /// For each member, its roles with the times at which they began.
+    changes: Vec<Vec<(Micros, Role)>>,
+    leaders: BTreeMap<u32, NodeId>,
+    /// When each learner last confirmed its leader.
+    confirmed_at: BTreeMap<NodeId, Micros>,
+}
+
+impl Role {
+    /// Returns the epoch in which the member serves.
+    pub fn epoch(self) -> Option<u32> {
+        if let Role::Serving { epoch, .. } = self { Some(epoch) } else { None }
+    }
+
+    /// Returns whether the member acts as leader. A deposed one may still do so.
+    pub fn leads(self) -> bool {
+        matches!(self, Role::Serving { leads: true, .. })
+    }
+}
+
+impl Roles {
+    /// Creates the roles of servers that have not started.
+    pub fn new(servers: usize) -> Roles {
+        Roles { changes: vec![vec![(0, Role::Down)]; servers], leaders: BTreeMap::new(), confirmed_at: BTreeMap::new() }
+    }
+
+    /// Records a member's new role.
+    ///
+    /// # Errors
+    /// If it leads an epoch that another member has led.
+    pub fn set(&mut self, now: Micros, member: NodeId, role: Role) -> Result<(), String> {
+        self.changes[member].push((now, role));
+        let Role::Serving { epoch, leads: true } = role else { return Ok(()) };
+        match *self.leaders.entry(epoch).or_insert(member) {
+            leader if leader == member => Ok(()),
+            other => {
+                Err(format!("one leader per epoch: n{member} leads epoch {epoch}, which n{other} has already led"))
+            }
+        }
+    }
+
+    /// Records that a learner acknowledges a proposal, or answers a confirmation round.
+    pub fn on_confirmation(&mut self, now: Micros, member: NodeId) {
+        self.confirmed_at.insert(member, now);
+    }
+
+    /// Returns the leaders from `epoch` on, and the learners that have confirmed one since `time`.
+    pub fn confirming_since(&self, time: Micros, epoch: u32) -> NodeSet {
+        let learners = self.confirmed_at.iter().filter(|(_, at)| **at >= time).map(|(member, _)| member);
+        learners.chain(self.leaders.range(epoch..).map(|(_, leader)| leader)).fold(0, |set, member| set | 1 << member)
+    }
+
+    /// Returns whether a member has rejoined its leader or skipped an epoch, between the times `from` and `to`.
+    pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
+        let changes = self.of(member);
+        let terms =
+            changes.iter().filter(|(since, _)| *since < to).filter_map(|(since, role)| Some((*since, role.epoch()?)));
+        terms.clone().zip(terms.skip(1)).any(|((_, before), (since, after))| since > from && after != before + 1)
+    }
+
+    /// Forgets the leaders, because a new ensemble uses the same epochs again.
+    pub fn forget_epochs(&mut self) {
+        self.leaders.clear();
+    }
+
+    /// Returns whether a leader has served in an epoch.
+    pub fn has_had_leader(&self, epoch: u32) -> bool {
+        self.leaders.contains_key(&epoch)
+    }
+
+    /// Returns the leader of an epoch.
+    pub fn leader_of(&self, epoch: u32) -> Option<NodeId> {
+        self.leaders.get(&epoch).copied()
+    }
+
+    /// Returns the latest epoch in which a leader has served.
+    pub fn newest_epoch(&self) -> u32 {
+        self.leaders.last_key_value().map_or(0, |(epoch, _)| *epoch)
+    }
+
+    /// Returns a member's roles, each with the time at which it began.
+    pub fn of(&self, member: NodeId) -> &[(Micros, Role)] {
+        &self.changes[member]
+    }
+
+    /// Returns the role that a member had at a time.
+    pub fn at(&self, member: NodeId, time: Micros) -> Role {
+        let changes = self.of(member);
+        changes[changes.partition_point(|(since, _)| *since <= time) - 1].1
+    }
+
+    /// Returns a member's current role.
+    pub fn current(&self, member: NodeId) -> Role {
+        self.at(member, Micros::MAX)
+    }
+
+    /// Returns when a member's current role began.
+    pub fn last_change_of(&self, member: NodeId) -> Micros {
+        self.of(member).last().map_or(0, |(since, _)| *since)
+    }
+
+    /// Returns when a member's process last ended.
+    pub fn last_stop_of(&self, member: NodeId) -> Option<Micros> {
+        self.of(member)[1..].iter().rfind(|(_, role)| *role == Role::Down).map(|(since, _)| *since)
+    }
+
+    /// Returns when a member's process loaded its state, if it is running.
+    pub fn running_since(&self, member: NodeId) -> Option<Micros> {
+        self.of(member).iter().rev().take_while(|(_, role)| *role != Role::Down).last().map(|(since, _)| *since)
+    }
+
+    /// Returns the epoch in which a member served without a change from `from` to `to`.
+    pub fn steady_epoch(&self, member: NodeId, from: Micros, to: Micros) -> Option<u32> {
+        let changes = self.of(member);
+        let count_upto = |time| changes.partition_point(|(since, _)| *since <= time);
+        self.at(member, from).epoch().filter(|_| count_upto(from) == count_upto(to))
+    }
+
+    /// Returns the longest time without a leader from `from` to `to`.
+    pub fn leaderless_longest(&self, from: Micros, to: Micros) -> Micros {
+        let mut times: Vec<Micros> = self.changes.iter().flatten().map(|(since, _)| (*since).max(from)).collect();
+        times.sort_unstable();
+        let mut longest = 0;
+        let mut leaderless_since = None;
+        for time in times.into_iter().chain([to]) {
+            let since = *leaderless_since.get_or_insert(time);
+            longest = longest.max(time.saturating_sub(since));
+            if (0..self.changes.len()).any(|member| self.at(member, time).leads()) {
+                leaderless_since = None;
+            }
+        }
+        longest
+    }
+}
+
+impl Facts<'_> {
+    /// Returns since when all members have served in their current roles, and no node has felt a fault. Returns `None` if one
+    /// does not serve, if its disk may be full, or if it is overloaded.
+    pub fn healthy_since(self) -> Option<Micros> {
+        let members = 0..self.rules.servers;
+        let do_all_serve = members.clone().all(|member| self.roles.current(member).epoch().is_some());
+        let changed_at = members.map(|member| self.roles.last_change_of(member)).max()?;
+        let since = changed_at.max(self.rules.plan.disturbed_until(NodeSet::MAX, self.now));
+        (do_all_serve && !self.rules.may_fill_disk && !self.rules.is_overloaded).then_some(since)
+    }
+}

@@ -1,0 +1,88 @@
+//! What the settings and the faults of a run allow.
+
+use std::rc::Rc;
+
+use super::members::MemberList;
+use crate::faults::FaultPlan;
+use crate::model::limits::Limits;
+use crate::model::request::Dialect;
+use crate::network::NodeSet;
+use crate::schedule::Micros;
+
+/// The facts about a run that do not change.
+#[derive(Clone, Debug, Default)]
+pub struct Rules {
+    /// The number of servers, which are the first nodes.
+    pub servers: usize,
+    /// The first member list.
+    pub members: Rc<MemberList>,
+    /// Whether the only server runs without a member list.
+    pub is_standalone: bool,
+    /// Whether clients may change the member list.
+    pub is_dynamic: bool,
+    /// Whether a script injects the faults and sends the requests. Only the checks of replication apply then.
+    pub is_scripted: bool,
+    /// Whether there are proxies.
+    pub has_proxies: bool,
+    /// Whether no client may notice a fault.
+    pub is_seamless: bool,
+    /// Whether the faults stay until the fault phase ends, and leave a quorum that must serve.
+    pub has_lasting_faults: bool,
+    /// Whether a disk may be full, so that writes fail and sessions outlive their timeout.
+    pub may_fill_disk: bool,
+    /// Whether the servers get more work than they can do in time.
+    pub is_overloaded: bool,
+    /// The faults.
+    pub plan: FaultPlan,
+    /// The longest time that a packet takes without a fault.
+    pub latency_max: Micros,
+    /// What servers offer their clients.
+    pub service: ServiceSettings,
+    /// The intervals and timeouts of the servers.
+    pub timing: Timing,
+}
+
+/// The settings that clients can observe.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ServiceSettings {
+    /// The limits on requests.
+    pub limits: Limits,
+    /// `skipACL`.
+    pub skips_acl: bool,
+    /// `localSessionsEnabled`.
+    pub has_local_sessions: bool,
+    /// `ringkeeper.keeperExtensions`.
+    pub offered: Dialect,
+    /// `jute.maxbuffer`.
+    pub request_len_max: usize,
+    /// `maxClientCnxns`.
+    pub connections_per_client: Option<u64>,
+    /// `maxCnxns`.
+    pub connections: Option<u64>,
+    /// `ringkeeper.maxSessions`.
+    pub sessions: Option<u64>,
+}
+
+/// The settings that are times.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Timing {
+    /// `tickTime`.
+    pub tick: Micros,
+    /// `ringkeeper.heartbeatMs`.
+    pub heartbeat: Micros,
+    /// `ringkeeper.suspectAfterMs`.
+    pub suspect_after: Micros,
+    /// `znode.container.checkIntervalMs`.
+    pub reap_interval: Micros,
+    /// `znode.container.maxNeverUsedIntervalMs`.
+    pub unused_container: Micros,
+    /// `ringkeeper.scrub.pauseMs`, unless the scrubber is off.
+    pub scrub_pause: Option<Micros>,
+}
+
+impl Rules {
+    /// Returns the set of all servers.
+    pub fn all_servers(&self) -> NodeSet {
+        (1 << self.servers) - 1
+    }
+}

@@ -1,0 +1,172 @@
+//! What the clients of a run do. The seed draws it, so that each run concentrates on a few things.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use proto::record::{ControlRequest, NO_MEMBER};
+use support::random::Random;
+
+use super::requests::KINDS;
+use crate::ensemble::{PORT_SHIFT, line, shifted_line};
+use crate::faults::{Profile, some_of};
+use crate::model::Session;
+use crate::model::request::Request;
+use crate::schedule::{MILLI, Micros};
+
+/// The number of most recently opened sessions among which one is chosen.
+const RECENT_SESSIONS: usize = 4;
+
+/// The behaviour of all clients with random requests.
+#[derive(Clone, Debug)]
+pub struct Workload {
+    /// The maximum time between two steps of a client.
+    pub think_time_max: Micros,
+    /// Whether all clients take their steps at the same moments, so that their requests race.
+    pub are_in_step: bool,
+    /// The percentage of steps in which a client moves to another server.
+    pub reconnect_percent: usize,
+    /// In how many of a thousand steps a client falls silent, for about its session timeout.
+    pub nap_permille: usize,
+    /// The percentage of steps in which a client authenticates on a connection that is in use.
+    pub late_auth_percent: usize,
+    /// The shortest session timeout that clients request, in ms.
+    pub timeout_min_ms: i32,
+    /// The relative frequency of each of the [`KINDS`] of requests.
+    pub request_weights: [u32; KINDS.len()],
+    /// The relative frequencies of children of the root, of nested znodes, and of those that may have a quota.
+    pub path_weights: [u32; 3],
+    /// The number of children of the root that clients contend for.
+    pub flat_paths: usize,
+    /// The percentage of reads that set a watch.
+    pub watch_percent: usize,
+    /// The percentage of new znodes whose ACL is not the open one.
+    pub acl_percent: usize,
+    /// The percentage of clients that write large values.
+    pub large_writer_percent: usize,
+    /// Whether connections use ClickHouse Keeper's extensions.
+    pub uses_extensions: bool,
+    /// The percentage of steps in which a client sends an operator's request.
+    pub control_percent: usize,
+    /// The relative frequencies of `transfer-leader`, `drain` and `close-session` among those requests.
+    pub control_weights: [u32; 3],
+    /// The sessions that clients have opened.
+    pub roster: Roster,
+}
+
+/// The sessions that clients have opened, in order. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Roster(Rc<RefCell<Vec<Session>>>);
+
+impl Default for Workload {
+    fn default() -> Workload {
+        Workload {
+            think_time_max: 60 * MILLI,
+            are_in_step: false,
+            reconnect_percent: 0,
+            nap_permille: 0,
+            late_auth_percent: 0,
+            timeout_min_ms: 400,
+            request_weights: KINDS.map(|(_, weight)| weight),
+            path_weights: [5, 4, 2],
+            flat_paths: 8,
+            watch_percent: 25,
+            acl_percent: 0,
+            large_writer_percent: 25,
+            uses_extensions: false,
+            control_percent: 0,
+            control_weights: [0; 3],
+            roster: Roster::default(),
+        }
+    }
+}
+
+impl Workload {
+    /// Draws the workload of a run under `profile`.
+    pub fn draw(random: &mut Random, profile: Profile) -> Workload {
+        let all = Workload::default();
+        let mut workload = Workload {
+            think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
+            reconnect_percent: random.pick(&[0, 0, 1, 4]),
+            nap_permille: random.pick(&[0, 3, 10]),
+            late_auth_percent: random.pick(&[0, 3, 20]),
+            request_weights: some_of(all.request_weights, random),
+            path_weights: some_of(all.path_weights, random),
+            flat_paths: random.pick(&[3, 8, 20]),
+            watch_percent: random.pick(&[10, 30, 70]),
+            acl_percent: random.pick(&[0, 10, 40]),
+            large_writer_percent: random.pick(&[0, 30, 30, 100]),
+            ..all
+        };
+        // Without creates, there would be nothing to work on.
+        workload.request_weights[0] = KINDS[0].1;
+        match profile {
+            Profile::Elections => workload.reconnect_percent = random.pick(&[1, 4, 8, 15]),
+            // Busy clients, with timeouts that outlast an election.
+            Profile::Failovers => {
+                workload.think_time_max = 25 * MILLI;
+                workload.timeout_min_ms = 3000;
+                workload.reconnect_percent = random.pick(&[0, 1, 3]);
+            }
+            // The run is long, and a client must be patient enough to notice that it waits.
+            Profile::Lasting => {
+                workload.think_time_max = 400 * MILLI;
+                workload.timeout_min_ms = 2000;
+            }
+            _ => {}
+        }
+        workload
+    }
+
+    /// Lets connections use Keeper's extensions, most of which are for nested znodes.
+    pub fn use_extensions(&mut self) {
+        self.uses_extensions = true;
+        self.path_weights[1] = 12;
+    }
+
+    /// Chooses the request of `transfer-leader --to`, `drain` or `close-session`.
+    pub fn choose_control(&self, servers: usize, random: &mut Random) -> Request {
+        let member = random.below(servers) as i64 + 1;
+        let transfer = |successor, draining| ControlRequest::TransferLeader {
+            successor,
+            draining,
+            unchecked: Vec::new(),
+            is_dry_run: false,
+        };
+        let request = match random.weighted(&self.control_weights) {
+            0 => transfer(member, Vec::new()),
+            1 => transfer(NO_MEMBER, vec![member]),
+            _ => ControlRequest::CloseSession { session: self.roster.choose(random) as i64, is_dry_run: false },
+        };
+        Request::Control(proto::jute::encode(&request))
+    }
+}
+
+impl Roster {
+    /// Adds a new session.
+    pub fn add(&self, session: Session) {
+        self.0.borrow_mut().push(session);
+    }
+
+    /// Chooses a recent session, or else one that does not exist.
+    pub fn choose(&self, random: &mut Random) -> Session {
+        let sessions = self.0.borrow();
+        if sessions.is_empty() { 1 } else { random.pick(&sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..]) }
+    }
+}
+
+/// Chooses a reconfig. The quorums of two lists can be disjoint only if the lists differ in several members.
+pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
+    let node = random.below(servers);
+    let changes_several = random.chance(50);
+    if random.chance(35) {
+        let leaving = if changes_several { format!("{},{}", node + 1, node + 2) } else { (node + 1).to_string() };
+        return Request::Reconfig { joining: None, leaving: Some(leaving) };
+    }
+    let role = if random.chance(25) { "observer" } else { "participant" };
+    // Only one server ever moves. Two that have missed each other's move could never meet again.
+    let shift = if node == 0 && random.chance(50) { PORT_SHIFT } else { 0 };
+    let earlier = (0..node).filter(|_| changes_several).map(|node| line(node, "participant"));
+    let joining: Vec<String> = earlier.chain([shifted_line(node, role, shift)]).collect();
+    let leaving = random.chance(15).then(|| (node + 2).to_string());
+    Request::Reconfig { joining: Some(joining.join(",")), leaving }
+}

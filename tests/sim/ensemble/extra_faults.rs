@@ -1,0 +1,154 @@
+//! The faults that depend on the members of an ensemble, and are added to those of a profile.
+
+use support::random::Random;
+
+use super::Setup;
+use super::trial::RunParams;
+use crate::check::housekeeping::SCRUB_TIME;
+use crate::faults::damage::Damage;
+use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
+use crate::network::NodeSet;
+use crate::schedule::{MILLI, Micros, SECOND};
+
+/// The pause between two passes of the scrubber, if a run tests it.
+const SCRUB_PAUSE: Micros = 300 * MILLI;
+
+/// Delays the servers that are not members yet, so that they start without data while the others are running.
+pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    let servers = draw.setup.servers;
+    for node in servers - draw.joiners..servers {
+        let end = 1 + random.bits() % draw.span;
+        let fault = Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now };
+        plan.faults.push(PlannedFault { begin: 0, end, fault });
+    }
+}
+
+/// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
+pub fn wipe(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    let servers = draw.setup.servers;
+    let is_voter = draw.observers == 0 || random.chance(60);
+    // With weights, one member alone may be a quorum.
+    if is_voter && (servers - draw.observers < 3 || draw.has_groups) {
+        return;
+    }
+    let node = if is_voter { random.below(servers - draw.observers) } else { servers - 1 };
+    let begin = plan.quiet_from + 4 * SECOND;
+    let end = begin + 1500 * MILLI;
+    plan.faults.push(PlannedFault {
+        begin,
+        end,
+        fault: Fault::Crash { node, how: Crash::Wiped, when: CrashPoint::Now },
+    });
+    plan.quiet_from = end;
+}
+
+/// How a run damages the files of one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageStyle {
+    /// In any way, while it runs or while it is down. It may need the others to heal.
+    Mixed,
+    /// While it runs. Its scrubber gets the time to repair them, and a restart shows whether it has.
+    Scrubbed,
+    /// While it is down, but so that it can recover without help.
+    Harmless,
+}
+
+impl DamageStyle {
+    /// Returns the style of a run, if it has any damage.
+    pub fn of(profile: Profile, seed: u64) -> Option<DamageStyle> {
+        let percent = match profile {
+            Profile::Disks => 75,
+            Profile::Crashes | Profile::Chaos => 45,
+            _ => 0,
+        };
+        let random = &mut Random::new(seed.rotate_left(32));
+        let styles = [DamageStyle::Mixed, DamageStyle::Scrubbed, DamageStyle::Harmless];
+        random.chance(percent).then(|| styles[random.weighted(&[6, 2, 2])])
+    }
+
+    /// Lets the servers have the files that this style needs.
+    pub fn prepare(self, random: &mut Random, setup: &mut Setup) {
+        let deployment = &mut setup.deployment;
+        deployment.segment_kib = 64;
+        setup.workload.large_writer_percent = random.pick(&[30, 100, 100]);
+        match self {
+            DamageStyle::Mixed => {
+                deployment.set(&format!("readonlymode.enabled={}", random.chance(60)));
+                // Recovery reads only the segments after the newest snapshot.
+                deployment.set(&format!("snapCount={}", random.pick(&[20, 200, 1000, 1000])));
+            }
+            DamageStyle::Scrubbed => {
+                deployment.set(&format!("ringkeeper.scrub.pauseMs={}", SCRUB_PAUSE / MILLI));
+                // A regular snapshot would make the damaged files unnecessary too.
+                deployment.set("snapCount=100000");
+                setup.workload.think_time_max = 150 * MILLI;
+            }
+            DamageStyle::Harmless => deployment.set("snapCount=20"),
+        }
+    }
+
+    /// Adds the faults. Unless they are harmless, the other members must be a quorum.
+    pub fn plan(self, random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+        let (node, voters) = (random.below(draw.setup.servers), draw.setup.servers - draw.observers);
+        let has_wipe = plan.has(|fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. }));
+        let is_needed = node < voters && (voters < 3 || draw.has_groups);
+        if has_wipe || (is_needed && self != DamageStyle::Harmless) {
+            return;
+        }
+        let kill = |begin, end| PlannedFault {
+            begin,
+            end,
+            fault: Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now },
+        };
+        for _ in 0..if self == DamageStyle::Harmless { 1 } else { 1 + random.below(3) } {
+            // Late in the run, so that there are snapshots and old segments.
+            let begin = draw.span / 3 + random.bits() % (draw.span / 2);
+            let (damage, is_down) = match self {
+                DamageStyle::Mixed if random.chance(70) => (Damage::draw(random, true), true),
+                DamageStyle::Mixed => (Damage::draw(random, false), false),
+                DamageStyle::Scrubbed => (Damage::draw_wrong_byte(random), false),
+                DamageStyle::Harmless => (Damage::draw_harmless(random), true),
+            };
+            plan.faults.extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (draw.span / 6))));
+            plan.faults.push(PlannedFault { begin, end: begin + 1, fault: Fault::Damage { node, damage } });
+            if self == DamageStyle::Mixed && random.chance(20) {
+                // It cannot heal for a while.
+                let fault = Fault::Partition { one: 1 << node, other: ((1 << draw.setup.servers) - 1) & !(1 << node) };
+                plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
+                plan.faults.push(PlannedFault { begin, end: plan.quiet_from, fault });
+            }
+        }
+        if self == DamageStyle::Scrubbed {
+            let begin = plan.disturbed_until(NodeSet::MAX, Micros::MAX) + SCRUB_TIME + 2 * SCRUB_PAUSE + SECOND / 2;
+            plan.quiet_from = plan.quiet_from.max(begin + 100 * MILLI);
+            plan.faults.push(kill(begin, plan.quiet_from));
+        }
+    }
+}
+
+/// Corrupts the trees of some members in memory. They can reload them, so any number may be affected at once.
+pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    for _ in 0..2 * draw.setup.servers {
+        let fault = Fault::CorruptTree { node: random.below(draw.setup.servers) };
+        plan.faults.push(PlannedFault { begin: random.bits() % draw.span, end: draw.span, fault });
+    }
+}
+
+/// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
+/// depends on an observer.
+pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    let servers = draw.setup.servers;
+    for node in servers - draw.observers..servers {
+        // Start late enough that the leader must send a snapshot instead of its log.
+        let mut begin = draw.span / 4 + random.bits() % (draw.span / 4);
+        while begin + SECOND < draw.span {
+            let mut crash = |after, len, how, when| {
+                let (begin, fault) = (begin + after, Fault::Crash { node, how, when });
+                plan.faults.push(PlannedFault { begin, end: begin + len, fault });
+            };
+            crash(0, 10 * MILLI, Crash::Wiped, CrashPoint::Now);
+            crash(20 * MILLI, 500 * MILLI, Crash::Power, CrashPoint::Aimed(random.below(40) as u64));
+            begin += 600 * MILLI + random.bits() % SECOND;
+        }
+    }
+}

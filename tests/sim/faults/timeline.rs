@@ -1,0 +1,73 @@
+//! Tells the checks when some nodes were free of faults. Limits on time apply only then.
+
+use super::{Fault, FaultPlan, PlannedFault};
+use crate::disk;
+use crate::network::{NodeSet, contains};
+use crate::schedule::{MILLI, Micros};
+
+/// How long the effects of a fault outlast it: TCP retransmits within 600 ms, and members notice a dead link within a second.
+const AFTERMATH: Micros = 1200 * MILLI;
+
+impl FaultPlan {
+    /// Returns whether these nodes, and the links between them, feel no fault from `from` to `to`.
+    pub fn is_undisturbed(&self, nodes: NodeSet, from: Micros, to: Micros) -> bool {
+        self.disturbed_until(nodes, to) <= from
+    }
+
+    /// Returns until when these nodes feel the faults that have begun by `now`.
+    pub fn disturbed_until(&self, nodes: NodeSet, now: Micros) -> Micros {
+        let felt = self.faults.iter().filter(|planned| planned.begin <= now && planned.fault.disturbs(nodes));
+        felt.map(PlannedFault::felt_until).max().unwrap_or(0)
+    }
+
+    /// Returns the servers whose files are damaged so that they may lose data.
+    pub fn damaged_disks(&self) -> NodeSet {
+        self.faults.iter().fold(0, |nodes, planned| match planned.fault {
+            Fault::Damage { node, damage } if !damage.is_harmless() => nodes | 1 << node,
+            _ => nodes,
+        })
+    }
+
+    /// Returns whether any fault is of the kind that `matches` selects.
+    pub fn has(&self, matches: impl Fn(&Fault) -> bool) -> bool {
+        self.faults.iter().any(|planned| matches(&planned.fault))
+    }
+}
+
+impl PlannedFault {
+    fn felt_until(&self) -> Micros {
+        match self.fault {
+            Fault::SlowDisk { .. } => self.end + disk::LATENCY_MAX,
+            _ if self.fault.is_instant() => self.begin + AFTERMATH,
+            _ => self.end + AFTERMATH,
+        }
+    }
+}
+
+impl Fault {
+    /// Returns whether the fault can delay one of these nodes, or the packets between two of them.
+    fn disturbs(&self, nodes: NodeSet) -> bool {
+        match *self {
+            Self::Crash { node, .. }
+            | Self::Pause { node }
+            | Self::Stall { node, .. }
+            | Self::Stop { node }
+            | Self::NoDns { node }
+            | Self::NewAddress { node }
+            | Self::CorruptTree { node }
+            | Self::Damage { node, .. }
+            | Self::SlowDisk { node, .. }
+            | Self::FailingSync { node, .. }
+            | Self::FailingWrite { node, .. }
+            | Self::FullDisk { node } => contains(nodes, node),
+            Self::StaleDns { node: one, target: other }
+            | Self::SlowLink { from: one, to: other, .. }
+            | Self::Break { one, other } => contains(nodes, one) && contains(nodes, other),
+            Self::OneWay { from: one, to: other } | Self::Partition { one, other } => {
+                one & nodes != 0 && other & nodes != 0
+            }
+            Self::Disaster { .. } => true,
+            Self::Loss { .. } | Self::WallJump { .. } | Self::Drift { .. } => false,
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads a server's files as `storage/DESIGN.md` describes them, to tell what a power failure would leave.
+//!
+//! It shares no code with the server. It reads only the end of the log, and only the footer of a snapshot.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use storage::MemDisk;
+use storage::disk::BLOCK;
+
+use crate::model::Zxid;
+
+/// The offset of a register's value in its slot, and the length of a slot.
+pub const SLOT_VALUE_AT: usize = 32;
+const SLOT_LEN: usize = 512;
+const BATCH_HEADER_LEN: usize = 64;
+const RECORD_HEADER_LEN: usize = 16;
+const SNAPSHOT_FOOTER_LEN: usize = 16;
+
+/// The contents of the register `epochs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Epochs {
+    /// The last epoch that the member has promised to a leader.
+    pub accepted: u32,
+    /// The last epoch whose initial history the member has adopted.
+    pub current: u32,
+    /// How often a leader's snapshot has replaced the member's state.
+    pub generation: u64,
+}
+
+/// What a member would recover after a power failure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Stored {
+    /// Its epochs.
+    pub epochs: Epochs,
+    /// Its last transaction.
+    pub last: Zxid,
+}
+
+/// The state of a server's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct OnDisk {
+    /// The result of a power failure that loses every unsynced write.
+    pub durable: Stored,
+    /// The result of one that spares only the writes to the register.
+    pub registered: Stored,
+    /// The version of the durable member list, or 0.
+    pub members_version: Zxid,
+}
+
+/// Reads the files of one server again and again.
+pub struct FileReader {
+    base: String,
+    register: PathBuf,
+    /// How far a segment has been read: its salt and index, the offset, and the last zxid before that.
+    cursor: Option<((u64, u64), usize, Zxid)>,
+}
+
+impl FileReader {
+    /// Creates a reader for the server with this `dataDir`.
+    pub fn new(data_dir: &Path) -> FileReader {
+        let base = format!("{}/version-2/ringkeeper/", data_dir.display());
+        FileReader { register: PathBuf::from(format!("{base}epochs")), base, cursor: None }
+    }
+
+    /// Returns the state of `disk`.
+    pub fn read(&mut self, disk: &MemDisk) -> OnDisk {
+        let mut epochs = Epochs::default();
+        let mut members_version = 0;
+        disk.visit_durable(|path, bytes| match self.name_of(path) {
+            "epochs" => epochs = read_epochs(bytes).unwrap_or_default(),
+            "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
+            _ => {}
+        });
+        let durable = Stored { epochs, last: self.last_durable(disk, epochs.generation) };
+        let written = disk.bytes(&self.register).and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
+        let is_same_state = written.generation == epochs.generation;
+        let last = if is_same_state { durable.last } else { self.last_durable(disk, written.generation) };
+        OnDisk { durable, registered: Stored { epochs: written, last }, members_version }
+    }
+
+    /// Returns the path of a file within the server's directory, or "" for any other file.
+    fn name_of<'p>(&self, path: &'p Path) -> &'p str {
+        path.to_str().and_then(|path| path.strip_prefix(&self.base)).unwrap_or_default()
+    }
+
+    /// Returns the last zxid that a generation's durable files yield: a snapshot, and the log if it begins early enough.
+    fn last_durable(&mut self, disk: &MemDisk, generation: u64) -> Zxid {
+        let is_of_generation = |dir: &str| match dir.strip_prefix("history-") {
+            Some(number) => number.parse() == Ok(generation),
+            None => generation == 0 && matches!(dir, "log" | "snapshots"),
+        };
+        let mut snapshot = 0;
+        let mut log_begins = Zxid::MAX;
+        let mut newest = None;
+        disk.visit_durable(|path, bytes| {
+            let Some((dir, name)) = self.name_of(path).split_once('/') else { return };
+            if !is_of_generation(dir) {
+                return;
+            }
+            if let Some(zxid) = complete_snapshot(name, bytes) {
+                snapshot = snapshot.max(zxid);
+            } else if let Some(segment) = Segment::open(bytes).filter(|_| name.starts_with("segment.")) {
+                log_begins = log_begins.min(segment.previous_zxid());
+                newest = Some(segment.id());
+            }
+        });
+        let mut last = snapshot;
+        if let Some(newest) = newest.filter(|_| log_begins <= snapshot) {
+            disk.visit_durable(|_, bytes| {
+                if let Some(segment) = Segment::open(bytes).filter(|segment| segment.id() == newest) {
+                    last = last.max(self.last_in(segment));
+                }
+            });
+        }
+        last
+    }
+
+    fn last_in(&mut self, segment: Segment<'_>) -> Zxid {
+        let start = (segment.id(), BLOCK, segment.previous_zxid());
+        let (id, mut offset, mut last) = self.cursor.filter(|cursor| cursor.0 == segment.id()).unwrap_or(start);
+        while let Some(batch) = segment.batch_at(offset)
+            && let Some(zxid) = last_record(&segment.0[batch.clone()], last)
+        {
+            (offset, last) = (batch.end, zxid);
+        }
+        self.cursor = Some((id, offset, last));
+        last
+    }
+}
+
+/// A log segment that is in use.
+#[derive(Clone, Copy)]
+pub struct Segment<'a>(&'a [u8]);
+
+impl<'a> Segment<'a> {
+    /// Returns `None` unless `bytes` start with a segment's header.
+    pub fn open(bytes: &'a [u8]) -> Option<Segment<'a>> {
+        (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment(bytes))
+    }
+
+    /// Returns the position of each batch.
+    pub fn batches(self) -> impl Iterator<Item = Range<usize>> {
+        std::iter::successors(self.batch_at(BLOCK), move |batch| self.batch_at(batch.end))
+    }
+
+    /// Returns its salt and its index.
+    fn id(self) -> (u64, u64) {
+        (u64_at(self.0, 32), u64_at(self.0, 16))
+    }
+
+    fn previous_zxid(self) -> Zxid {
+        u64_at(self.0, 40)
+    }
+
+    fn batch_at(self, offset: usize) -> Option<Range<usize>> {
+        let header = self.0.get(offset..offset + BATCH_HEADER_LEN)?;
+        let is_own = header.starts_with(b"RKB1") && (u64_at(header, 8), u64_at(header, 16)) == self.id();
+        let end = offset + BATCH_HEADER_LEN + u32_at(header, 48) as usize;
+        (is_own && end <= self.0.len()).then_some(offset..end)
+    }
+}
+
+/// Returns the value of the newest valid slot in a register's bytes.
+pub fn read_epochs(register: &[u8]) -> Option<Epochs> {
+    let slots = register.chunks(BLOCK).filter_map(|block| block.get(..SLOT_LEN));
+    let is_valid = |slot: &&[u8]| {
+        let mut checksum = crc32fast::Hasher::new();
+        checksum.update(&slot[8..12]);
+        checksum.update(&slot[16..]);
+        slot.starts_with(b"ringslot") && checksum.finalize() == u32_at(slot, 12)
+    };
+    let value = &slots.filter(is_valid).max_by_key(|slot| u64_at(slot, 16))?[SLOT_VALUE_AT..];
+    Some(Epochs { accepted: u32_at(value, 1), current: u32_at(value, 5), generation: u64_at(value, 9) })
+}
+
+fn read_members_version(file: &[u8]) -> Option<Zxid> {
+    let text = file.get(24..24 + u64_at(file.get(..24)?, 16) as usize)?;
+    let (_, version) = str::from_utf8(text).ok()?.rsplit_once("version=")?;
+    Zxid::from_str_radix(version.trim(), 16).ok()
+}
+
+fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
+    let zxid = Zxid::from_str_radix(name.strip_prefix("snapshot.")?, 16).ok()?;
+    bytes.last_chunk::<SNAPSHOT_FOOTER_LEN>()?.starts_with(b"ringfoot").then_some(zxid)
+}
+
+/// Returns the last zxid of a batch, or `before` if it is empty. Returns `None` if it is torn.
+fn last_record(batch: &[u8], before: Zxid) -> Option<Zxid> {
+    let mut records = &batch[BATCH_HEADER_LEN..];
+    let mut chain = u32_at(batch, 40);
+    let mut last = before;
+    for _ in 0..u32_at(batch, 52) {
+        let len = u32_at(records.get(..RECORD_HEADER_LEN)?, 0) as usize;
+        let mut checksum = crc32fast::Hasher::new_with_initial(chain);
+        checksum.update(&records[..4]);
+        checksum.update(records.get(8..RECORD_HEADER_LEN + len)?);
+        chain = checksum.finalize();
+        last = u64_at(records, 8);
+        records = records.get(RECORD_HEADER_LEN + len.next_multiple_of(8)..)?;
+    }
+    (chain == u32_at(batch, 44)).then_some(last)
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has checked the length"))
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has checked the length"))
+}

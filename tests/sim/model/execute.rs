@@ -1,0 +1,316 @@
+//! Predicts the results of a request, and the edits of a write. Errors have the precedence that ZooKeeper gives them.
+
+use support::wire::code::{
+    BAD_ARGUMENTS, BAD_VERSION, NO_AUTH, NO_CHILDREN_FOR_EPHEMERALS, NO_NODE, NODE_EXISTS, NOT_EMPTY, OK,
+    QUOTA_EXCEEDED, RUNTIME_INCONSISTENCY,
+};
+
+use super::acl::{self, Rights};
+use super::limits::{self, Limits};
+use super::request::{ANY_VERSION, Action, Create, ListForm, Mode, Op, OpResult, Output, Request};
+use super::state::{Edit, Stamp, State, Znode};
+use super::{CONFIG, Path, Session, join, split};
+
+/// The sender of a request, and the limits that apply to it.
+#[derive(Clone, Copy)]
+pub struct Caller<'a> {
+    /// Its session.
+    pub session: Session,
+    /// The rights of its connection when it sent the request.
+    pub rights: &'a Rights,
+    /// The server's limits.
+    pub limits: &'a Limits,
+}
+
+/// What a write does.
+#[derive(Debug)]
+pub struct Prediction {
+    /// The results in its reply.
+    pub results: Vec<OpResult>,
+    /// The edits of its transaction, or `None` if it fails.
+    pub edits: Option<Vec<Edit>>,
+    /// The state afterwards.
+    pub state: State,
+}
+
+impl Caller<'_> {
+    /// Predicts the results of a read. The operations on watches only depend on the connection, and always succeed here.
+    pub fn read(self, request: &Request, state: &State) -> Vec<OpResult> {
+        match request {
+            Request::One(op) => vec![self.read_one(op, state)],
+            Request::MultiRead(ops) => {
+                let results: Vec<OpResult> = ops.iter().map(|op| self.read_one(op, state)).collect();
+                if self.exceeds_read_limits(&results) { vec![Err(BAD_ARGUMENTS)] } else { results }
+            }
+            Request::WhoAmI => {
+                let mut names: Vec<Path> =
+                    self.rights.users.iter().map(|user| user_name(user.digest()).into()).collect();
+                names.sort_unstable();
+                vec![Ok(Output { names, ..Output::default() })]
+            }
+            _ => vec![Ok(Output::default())],
+        }
+    }
+
+    /// Predicts a write to znodes that follows the state `before`.
+    ///
+    /// The limits on quotas and ephemerals ignore the writes that are in flight. They refer to `applied` instead.
+    pub fn write(self, request: &Request, before: &State, applied: &State, stamp: Stamp) -> Prediction {
+        let ops = match request {
+            Request::One(op) => std::slice::from_ref(op),
+            Request::Multi(ops) => ops,
+            other => unreachable!("{other:?} changes no znode"),
+        };
+        let is_batched = ops.len() > 1;
+        let mut write = Write { caller: self, state: before.clone(), applied, stamp, is_batched, edits: Vec::new() };
+        let mut results = Vec::new();
+        for op in ops {
+            let result = write.execute(op);
+            if let Err(code) = result {
+                results.fill(Err(OK));
+                results.push(Err(code));
+                results.resize(ops.len(), Err(RUNTIME_INCONSISTENCY));
+                return Prediction { results, edits: None, state: before.clone() };
+            }
+            results.push(result);
+        }
+        Prediction { results, edits: Some(write.edits), state: write.state }
+    }
+
+    fn read_one(self, Op { path, action }: &Op, state: &State) -> OpResult {
+        let readable = || self.permitted(state, path, acl::READ);
+        let mut output = Output::default();
+        match action {
+            Action::Exists { .. } => output.stat = Some(readable()?.stat),
+            Action::GetData { .. } => {
+                let znode = readable()?;
+                output.data = Some(znode.data.clone());
+                output.stat = Some(znode.stat);
+            }
+            Action::GetChildren { form, .. } => {
+                let znode = readable()?;
+                let is_ephemeral =
+                    |name: &str| state.get(&join(path, name)).is_some_and(|it| it.mode == Mode::Ephemeral);
+                let is_listed = |name: &&Path| match form {
+                    ListForm::Names | ListForm::WithStat | ListForm::All => true,
+                    ListForm::Persistent => !is_ephemeral(name),
+                    ListForm::Ephemeral => is_ephemeral(name),
+                };
+                if matches!(form, ListForm::Persistent | ListForm::Ephemeral) {
+                    for name in &znode.children {
+                        self.permitted(state, &join(path, name), acl::READ)?;
+                    }
+                }
+                output.names = znode.children.iter().filter(is_listed).cloned().collect();
+                output.stat = (*form != ListForm::Names).then_some(znode.stat);
+            }
+            Action::GetAcl => {
+                let znode = self.permitted(state, path, acl::READ | acl::ADMIN)?;
+                let sees_digests = self.rights.allow(&znode.acl, acl::ADMIN);
+                output.acl = Some(if sees_digests { znode.acl.clone() } else { znode.acl.masked() });
+                output.stat = Some(znode.stat);
+            }
+            Action::CountDescendants => {
+                readable()?;
+                output.count = Some(state.subtree(path).len() as i32 - 1);
+            }
+            Action::GetEphemerals => {
+                let all = state.session(self.session).into_iter().flat_map(|open| &open.ephemerals);
+                output.names = all.filter(|ephemeral| ephemeral.starts_with(&**path)).cloned().collect();
+            }
+            Action::Sync => output.path = Some(path.clone()),
+            Action::AddWatch { .. } => output.count = Some(OK),
+            Action::CheckWatches(_) | Action::RemoveWatches(_) => {}
+            other => unreachable!("{other:?} is a write"),
+        }
+        Ok(output)
+    }
+
+    fn exceeds_read_limits(self, results: &[OpResult]) -> bool {
+        let len = |output: &Output| {
+            let names_len: usize = output.names.iter().map(|name| name.len()).sum();
+            names_len + output.data.as_ref().map_or(0, |data| data.bytes().len())
+        };
+        let bytes: usize = results.iter().flatten().map(len).sum();
+        let exceeds = |used: usize, limit: Option<u64>| limit.is_some_and(|limit| used as u64 > limit);
+        exceeds(results.len(), self.limits.multi_reads) || exceeds(bytes, self.limits.multi_read_bytes)
+    }
+
+    /// Returns a znode on which the caller has one of the `wanted` permissions.
+    fn permitted<'s>(self, state: &'s State, path: &str, wanted: i32) -> Result<&'s Znode, i32> {
+        let znode = state.get(path).ok_or(NO_NODE)?;
+        if self.rights.allow(&znode.acl, wanted) { Ok(znode) } else { Err(NO_AUTH) }
+    }
+}
+
+/// A write whose operations are being executed.
+struct Write<'a> {
+    caller: Caller<'a>,
+    state: State,
+    applied: &'a State,
+    stamp: Stamp,
+    /// Whether it has several operations.
+    is_batched: bool,
+    edits: Vec<Edit>,
+}
+
+impl Write<'_> {
+    fn execute(&mut self, Op { path, action }: &Op) -> OpResult {
+        match action {
+            Action::Create(create) => return self.create(path, create),
+            Action::CreateIfNotExists(create) => return self.create_if_not_exists(path, create),
+            Action::Delete { version } => self.delete(path, *version)?,
+            Action::RemoveRecursive { limit } => self.remove_recursive(path, *limit)?,
+            Action::Check { version } => self.check(path, *version)?,
+            Action::CheckNotExists { version } => match self.check(path, *version) {
+                Ok(()) => return Err(NODE_EXISTS),
+                Err(NO_NODE | BAD_VERSION) => {}
+                Err(code) => return Err(code),
+            },
+            Action::SetData { data, version } => {
+                let stat = self.permitted(valid(path)?, acl::WRITE)?.stat;
+                self.check_quota(path, 0, data.bytes().len() as i64 - i64::from(stat.data_length))?;
+                check_version(stat.version, *version)?;
+                return Ok(self.edit_with_stat(Edit::SetData { path: path.clone(), data: data.clone() }));
+            }
+            Action::SetAcl { acl, version } => {
+                valid(path)?;
+                let acl = acl.to_stored(self.caller.rights)?;
+                check_version(self.permitted(path, acl::ADMIN)?.stat.aversion, *version)?;
+                return Ok(self.edit_with_stat(Edit::SetAcl { path: path.clone(), acl }));
+            }
+            other => unreachable!("{other:?} is a read"),
+        }
+        Ok(Output::default())
+    }
+
+    fn create(&mut self, path: &Path, create: &Create) -> OpResult {
+        let acl = create.acl.to_stored(self.caller.rights)?;
+        let parent = self.permitted(split(path).0, acl::CREATE)?;
+        let path =
+            if create.is_sequential { format!("{path}{:010}", parent.created_children).into() } else { path.clone() };
+        if self.state.get(valid(&path)?).is_some() {
+            return Err(NODE_EXISTS);
+        }
+        if parent.mode == Mode::Ephemeral {
+            return Err(NO_CHILDREN_FOR_EPHEMERALS);
+        }
+        let ephemerals = self.applied.session(self.caller.session).map_or(0, |open| open.ephemerals.size());
+        if create.mode == Mode::Ephemeral && self.caller.limits.ephemerals.is_some_and(|max| ephemerals as u64 >= max) {
+            return Err(QUOTA_EXCEEDED);
+        }
+        self.check_quota(&path, 1, create.data.bytes().len() as i64)?;
+        if create.mode == Mode::Ephemeral && self.state.session(self.caller.session).is_none() {
+            return Err(support::wire::code::EPHEMERAL_ON_LOCAL_SESSION);
+        }
+        let edit = Edit::Create { path: path.clone(), data: create.data.clone(), acl, mode: create.mode };
+        let stat = self.edit_with_stat(edit).stat.filter(|_| create.returns_stat);
+        Ok(Output { path: Some(path), stat, ..Output::default() })
+    }
+
+    fn create_if_not_exists(&mut self, path: &Path, create: &Create) -> OpResult {
+        match self.create(path, create) {
+            Ok(_) | Err(NODE_EXISTS) => {}
+            Err(NO_AUTH) if self.is_batched && self.state.get(path).is_some() => {}
+            Err(code) => return Err(code),
+        }
+        Ok(Output { path: Some(path.clone()), ..Output::default() })
+    }
+
+    fn delete(&mut self, path: &Path, version: i32) -> Result<(), i32> {
+        self.permitted(split(deletable(path)?).0, acl::DELETE)?;
+        let znode = self.state.get(path).ok_or(NO_NODE)?;
+        check_version(znode.stat.version, version)?;
+        if !znode.children.is_empty() {
+            return Err(NOT_EMPTY);
+        }
+        self.edit(Edit::Delete { path: path.clone() });
+        Ok(())
+    }
+
+    /// If a subtree is both too large and protected, the order of the server's visits decides which error it reports.
+    /// [`is_equivalent`] accepts both.
+    fn remove_recursive(&mut self, root: &Path, limit: u32) -> Result<(), i32> {
+        let paths = self.state.subtree(valid(deletable(root)?)?);
+        if paths.is_empty() {
+            return Ok(());
+        }
+        self.permitted(split(root).0, acl::DELETE)?;
+        let is_protected = paths.iter().any(|path| self.permitted(path, acl::DELETE).is_err());
+        match (paths.len() > limit as usize, is_protected) {
+            (true, true) => return Err(NOT_EMPTY_OR_NO_AUTH),
+            (true, false) => return Err(NOT_EMPTY),
+            (false, true) => return Err(NO_AUTH),
+            (false, false) => {}
+        }
+        for path in paths {
+            self.edit(Edit::Delete { path });
+        }
+        Ok(())
+    }
+
+    fn check(&self, path: &str, version: i32) -> Result<(), i32> {
+        check_version(self.permitted(valid(path)?, acl::READ)?.stat.version, version)
+    }
+
+    fn check_quota(&self, path: &str, count: i64, bytes: i64) -> Result<(), i32> {
+        let is_exceeded = self.caller.limits.enforces_quota && limits::exceeds_quota(self.applied, path, count, bytes);
+        if is_exceeded { Err(QUOTA_EXCEEDED) } else { Ok(()) }
+    }
+
+    fn permitted(&self, path: &str, wanted: i32) -> Result<&Znode, i32> {
+        self.caller.permitted(&self.state, path, wanted)
+    }
+
+    fn edit(&mut self, edit: Edit) {
+        self.state.apply(&edit, self.stamp, &mut Vec::new()).expect("the edit has passed all checks");
+        self.edits.push(edit);
+    }
+
+    fn edit_with_stat(&mut self, edit: Edit) -> Output {
+        let path = edit.path().clone();
+        self.edit(edit);
+        Output { stat: self.state.get(&path).map(|znode| znode.stat), ..Output::default() }
+    }
+}
+
+/// The predicted error of an operation that may report either of the two. It is no code of the protocol.
+const NOT_EMPTY_OR_NO_AUTH: i32 = i32::MIN;
+
+/// Returns whether a result is the `predicted` one.
+pub fn is_equivalent(found: &OpResult, predicted: &OpResult) -> bool {
+    match (found, predicted) {
+        (Err(NOT_EMPTY | NO_AUTH), Err(NOT_EMPTY_OR_NO_AUTH)) => true,
+        _ => found == predicted,
+    }
+}
+
+/// Returns whether two lists of edits have the same effect. The order of consecutive deletes is not specified.
+pub fn have_same_effect(one: &[Edit], other: &[Edit]) -> bool {
+    fn normalize(edits: &[Edit]) -> Vec<&Edit> {
+        let mut edits: Vec<&Edit> = edits.iter().collect();
+        let is_delete = |edit: &Edit| matches!(edit, Edit::Delete { .. });
+        for run in edits.chunk_by_mut(|one, other| is_delete(one) && is_delete(other)) {
+            run.sort_unstable_by_key(|edit| edit.path());
+        }
+        edits
+    }
+    one == other || normalize(one) == normalize(other)
+}
+
+fn check_version(current: i32, expected: i32) -> Result<(), i32> {
+    if expected == ANY_VERSION || expected == current { Ok(()) } else { Err(BAD_VERSION) }
+}
+
+/// A trailing slash is the only flaw that the paths of simulated clients have.
+fn valid(path: &str) -> Result<&str, i32> {
+    if path.len() > 1 && path.ends_with('/') { Err(BAD_ARGUMENTS) } else { Ok(path) }
+}
+
+fn deletable(path: &str) -> Result<&str, i32> {
+    if ["/", "/zookeeper", limits::QUOTA_ROOT, CONFIG].contains(&path) { Err(BAD_ARGUMENTS) } else { Ok(path) }
+}
+
+fn user_name(digest: &str) -> &str {
+    digest.split_once(':').map_or(digest, |(name, _)| name)
+}

@@ -1,0 +1,297 @@
+//! The tree and the sessions after one transaction. Clones share their memory, so the state at every zxid can be kept.
+//!
+//! Invariant: the state computes all metadata itself. It takes only paths, data and ACLs from a transaction.
+
+use proto::record::Stat;
+use rpds::{RedBlackTreeMap, RedBlackTreeSet};
+
+use super::acl::{self, Acl, AclEntry};
+use super::limits::{self, Memory};
+use super::request::{Mode, WatchKind};
+use super::{CONFIG, Data, Path, Session, Zxid, join, split};
+
+/// The state of the service.
+#[derive(Clone, Debug)]
+pub struct State {
+    znodes: RedBlackTreeMap<Path, Znode>,
+    sessions: RedBlackTreeMap<Session, OpenSession>,
+    memory: Memory,
+}
+
+/// A znode.
+#[derive(Clone, Debug)]
+pub struct Znode {
+    /// Its data.
+    pub data: Data,
+    /// Its ACL.
+    pub acl: Acl,
+    /// What ends it.
+    pub mode: Mode,
+    /// Its metadata.
+    pub stat: Stat,
+    /// The names of its children.
+    pub children: RedBlackTreeSet<Path>,
+    /// The number of children that it has ever had, which is the next sequence number.
+    pub created_children: i32,
+    /// What it counts towards the data limit.
+    bytes: u64,
+}
+
+/// A session that has been created and not closed.
+#[derive(Clone, Debug)]
+pub struct OpenSession {
+    /// Its timeout.
+    pub timeout_ms: i32,
+    /// The paths of its ephemerals.
+    pub ephemerals: RedBlackTreeSet<Path>,
+}
+
+/// One change to the tree.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs, reason = "the protocol defines them")]
+pub enum Edit {
+    Create { path: Path, data: Data, acl: Acl, mode: Mode },
+    Delete { path: Path },
+    SetData { path: Path, data: Data },
+    SetAcl { path: Path, acl: Acl },
+}
+
+/// What all edits of a transaction have in common.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp {
+    /// Its zxid.
+    pub zxid: Zxid,
+    /// The leader's wall clock, in ms.
+    pub time: i64,
+    /// The session that it belongs to.
+    pub session: Session,
+}
+
+/// The type of an event, numbered as on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "the protocol defines them")]
+pub enum EventKind {
+    Created = 1,
+    Deleted = 2,
+    DataChanged = 3,
+    ChildrenChanged = 4,
+}
+
+/// An event that a transaction causes for the watches on a znode.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Trigger {
+    /// The transaction.
+    pub zxid: Zxid,
+    /// The type of the event.
+    pub kind: EventKind,
+    /// The znode.
+    pub path: Path,
+    /// The ACL that decides who is notified.
+    pub acl: Acl,
+}
+
+impl Default for State {
+    /// Returns the state before the first transaction.
+    fn default() -> State {
+        let mut state =
+            State { znodes: RedBlackTreeMap::new(), sessions: RedBlackTreeMap::new(), memory: Memory::default() };
+        let built_in: [(&str, &[&str]); 4] =
+            [("/", &["zookeeper"]), ("/zookeeper", &["config", "quota"]), (limits::QUOTA_ROOT, &[]), (CONFIG, &[])];
+        for (path, children) in built_in {
+            let acl = if path == CONFIG { Acl([AclEntry::anyone(acl::READ)].into()) } else { Acl::open() };
+            let mut znode = Znode::new(path, Data::of(b""), acl, Mode::Persistent, Stamp::default());
+            znode.children = children.iter().copied().map(Path::from).collect();
+            // As in ZooKeeper, the built-in children were never created, so they count as deletions.
+            znode.stat.num_children = children.len() as i32;
+            znode.stat.cversion = -znode.stat.num_children;
+            state.memory.resize(Mode::Persistent, 0, znode.bytes);
+            state.znodes.insert_mut(path.into(), znode);
+        }
+        state
+    }
+}
+
+impl State {
+    /// Returns the znode at `path`.
+    pub fn get(&self, path: &str) -> Option<&Znode> {
+        self.znodes.get(path)
+    }
+
+    /// Returns all znodes, in the order of their paths.
+    pub fn znodes(&self) -> impl Iterator<Item = (&Path, &Znode)> {
+        self.znodes.iter()
+    }
+
+    /// Returns the paths at and below `root`, children first.
+    pub fn subtree(&self, root: &str) -> Vec<Path> {
+        let Some(znode) = self.get(root) else { return Vec::new() };
+        let descendants = znode.children.iter().flat_map(|name| self.subtree(&join(root, name)));
+        descendants.chain([root.into()]).collect()
+    }
+
+    /// Returns a session, if it is open.
+    pub fn session(&self, session: Session) -> Option<&OpenSession> {
+        self.sessions.get(&session)
+    }
+
+    /// Returns the open sessions, in order.
+    pub fn sessions(&self) -> impl Iterator<Item = (&Session, &OpenSession)> {
+        self.sessions.iter()
+    }
+
+    /// Returns what the znodes count towards the data limit.
+    pub fn memory(&self) -> Memory {
+        self.memory
+    }
+
+    /// Opens a session.
+    pub fn open_session(&mut self, session: Session, timeout_ms: i32) {
+        let ephemerals = self.session(session).map(|open| open.ephemerals.clone()).unwrap_or_default();
+        self.sessions.insert_mut(session, OpenSession { timeout_ms, ephemerals });
+    }
+
+    /// Closes the session of `stamp` if it is open, and deletes its ephemerals.
+    pub fn close_session(&mut self, stamp: Stamp, triggers: &mut Vec<Trigger>) {
+        let Some(open) = self.session(stamp.session).cloned() else { return };
+        for path in &open.ephemerals {
+            self.apply(&Edit::Delete { path: path.clone() }, stamp, triggers).expect("an ephemeral has no children");
+        }
+        self.sessions.remove_mut(&stamp.session);
+    }
+
+    /// Applies one edit, and adds its events to `triggers`.
+    ///
+    /// # Errors
+    /// If the edit is impossible in this state.
+    pub fn apply(&mut self, edit: &Edit, stamp: Stamp, triggers: &mut Vec<Trigger>) -> Result<(), &'static str> {
+        let (path, kind, acl) = match edit {
+            Edit::Create { path, data, acl, mode } => {
+                self.create(path, Znode::new(path, data.clone(), acl.clone(), *mode, stamp), stamp)?;
+                (path, EventKind::Created, acl.clone())
+            }
+            Edit::Delete { path } => (path, EventKind::Deleted, self.delete(path, stamp)?),
+            Edit::SetData { path, data } => (path, EventKind::DataChanged, self.set_data(path, data, stamp)?),
+            Edit::SetAcl { path, acl } => {
+                let znode = self.znodes.get_mut(path).ok_or("the znode is missing")?;
+                znode.acl = acl.clone();
+                znode.stat.aversion += 1;
+                return Ok(());
+            }
+        };
+        triggers.push(Trigger { zxid: stamp.zxid, kind, path: path.clone(), acl });
+        if kind != EventKind::DataChanged {
+            let (parent, _) = split(path);
+            let acl = self.znodes[parent].acl.clone();
+            triggers.push(Trigger { zxid: stamp.zxid, kind: EventKind::ChildrenChanged, path: parent.into(), acl });
+        }
+        if let Some((path, usage)) = limits::usage_after_change(self, path) {
+            let znode = self.znodes.get_mut(&path).expect("the usage is that of an existing znode");
+            znode.stat.data_length = usage.bytes().len() as i32;
+            znode.data = usage;
+        }
+        Ok(())
+    }
+
+    fn create(&mut self, path: &Path, znode: Znode, stamp: Stamp) -> Result<(), &'static str> {
+        if self.znodes.contains_key(path) {
+            return Err("the znode exists");
+        }
+        let (parent, name) = split(path);
+        let parent = self.znodes.get_mut(parent).ok_or("the parent is missing")?;
+        if parent.mode == Mode::Ephemeral {
+            return Err("the parent is ephemeral");
+        }
+        parent.children.insert_mut(name.into());
+        parent.created_children += 1;
+        parent.on_children_changed(stamp);
+        if znode.mode == Mode::Ephemeral {
+            let owner = self.sessions.get_mut(&stamp.session).ok_or("the ephemeral's session is not open")?;
+            owner.ephemerals.insert_mut(path.clone());
+        }
+        self.memory.resize(znode.mode, 0, znode.bytes);
+        self.znodes.insert_mut(path.clone(), znode);
+        Ok(())
+    }
+
+    fn delete(&mut self, path: &str, stamp: Stamp) -> Result<Acl, &'static str> {
+        let znode = self.get(path).ok_or("the znode is missing")?.clone();
+        if !znode.children.is_empty() {
+            return Err("the znode has children");
+        }
+        let (parent, name) = split(path);
+        let parent = self.znodes.get_mut(parent).ok_or("the root has no parent")?;
+        parent.children.remove_mut(name);
+        parent.on_children_changed(stamp);
+        if let Some(owner) = self.sessions.get_mut(&(znode.stat.ephemeral_owner as Session)) {
+            owner.ephemerals.remove_mut(path);
+        }
+        self.memory.resize(znode.mode, znode.bytes, 0);
+        self.znodes.remove_mut(path);
+        Ok(znode.acl)
+    }
+
+    fn set_data(&mut self, path: &str, data: &Data, stamp: Stamp) -> Result<Acl, &'static str> {
+        let znode = self.znodes.get_mut(path).ok_or("the znode is missing")?;
+        let bytes = limits::znode_bytes(path, data);
+        self.memory.resize(znode.mode, znode.bytes, bytes);
+        znode.bytes = bytes;
+        znode.data = data.clone();
+        znode.stat.data_length = data.bytes().len() as i32;
+        znode.stat.version += 1;
+        znode.stat.mzxid = stamp.zxid as i64;
+        znode.stat.mtime = stamp.time;
+        Ok(znode.acl.clone())
+    }
+}
+
+impl Znode {
+    fn new(path: &str, data: Data, acl: Acl, mode: Mode, stamp: Stamp) -> Znode {
+        let zxid = stamp.zxid as i64;
+        let stat = Stat {
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime: stamp.time,
+            mtime: stamp.time,
+            ephemeral_owner: if mode == Mode::Ephemeral { stamp.session as i64 } else { 0 },
+            data_length: data.bytes().len() as i32,
+            ..Stat::default()
+        };
+        let bytes = limits::znode_bytes(path, &data);
+        Znode { data, acl, mode, stat, children: RedBlackTreeSet::new(), created_children: 0, bytes }
+    }
+
+    fn on_children_changed(&mut self, stamp: Stamp) {
+        self.stat.cversion += 1;
+        self.stat.pzxid = stamp.zxid as i64;
+        self.stat.num_children = self.children.size() as i32;
+    }
+}
+
+impl Edit {
+    /// Returns the znode that it changes.
+    pub fn path(&self) -> &Path {
+        let (Edit::Create { path, .. }
+        | Edit::Delete { path }
+        | Edit::SetData { path, .. }
+        | Edit::SetAcl { path, .. }) = self;
+        path
+    }
+}
+
+impl EventKind {
+    /// Converts from the number on the wire.
+    pub fn from_wire(number: i32) -> Option<EventKind> {
+        let all = [EventKind::Created, EventKind::Deleted, EventKind::DataChanged, EventKind::ChildrenChanged];
+        all.into_iter().find(|kind| *kind as i32 == number)
+    }
+
+    /// Returns the one-shot watches that it fires and ends.
+    pub fn one_shots(self) -> &'static [WatchKind] {
+        match self {
+            EventKind::Created | EventKind::DataChanged => &[WatchKind::Data, WatchKind::Exist],
+            EventKind::Deleted => &[WatchKind::Data, WatchKind::Exist, WatchKind::Child],
+            EventKind::ChildrenChanged => &[WatchKind::Child],
+        }
+    }
+}

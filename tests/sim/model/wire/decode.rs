@@ -1,0 +1,147 @@
+//! Decodes the requests that clients send. A function returns `None` for bytes that no simulated client sends.
+
+use proto::jute::Reader;
+use proto::record::{CONTROL_OP, ConnectRequest};
+use support::wire::opcode;
+
+use super::encode::Handshake;
+use super::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, FILTERS, REMOVE_RECURSIVE};
+use crate::model::acl::{Acl, AclEntry, User};
+use crate::model::request::{Action, Create, ListForm, Mode, Op, Request, WatchKind, WatchSelector};
+use crate::model::{Data, Path, Session, Zxid};
+
+/// An opcode that the protocol does not have.
+pub const UNKNOWN_OPCODE: i32 = 77;
+
+/// Decodes the first frame of a connection.
+pub fn decode_handshake(frame: &[u8]) -> Option<Handshake> {
+    let request: ConnectRequest<'_> = proto::jute::decode(frame).ok()?;
+    Some(Handshake {
+        session: request.session_id as Session,
+        password: request.password?.try_into().ok()?,
+        timeout_ms: request.timeout_ms,
+        seen: request.last_zxid_seen as Zxid,
+        accepts_read_only: request.read_only == Some(true),
+    })
+}
+
+/// Decodes a later frame, and returns its xid too.
+pub fn decode_request(frame: &[u8]) -> Option<(i32, Request)> {
+    let reader = &mut Reader::new(frame);
+    let xid = reader.i32().ok()?;
+    let request = match reader.i32().ok()? {
+        opcode::MULTI => Request::Multi(decode_multi(reader)?),
+        opcode::MULTI_READ => Request::MultiRead(decode_multi(reader)?),
+        opcode::SET_WATCHES => decode_watches(&WatchKind::ALL[..3], reader)?,
+        opcode::SET_WATCHES2 => decode_watches(&WatchKind::ALL, reader)?,
+        opcode::RECONFIG => {
+            let joining = reader.string().ok()?.map(String::from);
+            let leaving = reader.string().ok()?.map(String::from);
+            Request::Reconfig { joining, leaving }
+        }
+        opcode::AUTH => {
+            reader.i32().ok()?;
+            reader.string().ok()?.filter(|scheme| scheme == "digest")?;
+            Request::Auth(User::with_credentials(reader.buffer().ok()??)?)
+        }
+        opcode::WHO_AM_I => Request::WhoAmI,
+        opcode::PING => Request::Ping,
+        opcode::CLOSE_SESSION => Request::Close,
+        CONTROL_OP => Request::Control(reader.rest().to_vec()),
+        UNKNOWN_OPCODE => Request::Unknown(UNKNOWN_OPCODE),
+        opcode => Request::One(decode_op(opcode, reader)?),
+    };
+    Some((xid, request))
+}
+
+pub(super) fn decode_path(reader: &mut Reader<'_>) -> Option<Path> {
+    Some(Path::from(&*reader.string().ok()??))
+}
+
+pub(super) fn decode_data(reader: &mut Reader<'_>) -> Option<Data> {
+    Some(reader.buffer().ok()?.map_or(Data(None), Data::of))
+}
+
+pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Option<Acl> {
+    let count = reader.count().ok()??;
+    let decode_entry = |_| {
+        let perms = reader.i32().ok()?;
+        let scheme = reader.string().ok()??;
+        let id = reader.string().ok()??;
+        Some(AclEntry::new(perms, &scheme, &id))
+    };
+    (0..count).map(decode_entry).collect::<Option<_>>().map(Acl)
+}
+
+fn decode_multi(reader: &mut Reader<'_>) -> Option<Vec<Op>> {
+    let mut ops = Vec::new();
+    loop {
+        let opcode = reader.i32().ok()?;
+        let is_end = reader.bool().ok()?;
+        reader.i32().ok()?;
+        if is_end {
+            return Some(ops);
+        }
+        ops.push(decode_op(opcode, reader)?);
+    }
+}
+
+fn decode_watches(lists: &[WatchKind], reader: &mut Reader<'_>) -> Option<Request> {
+    let after = reader.i64().ok()?;
+    let mut watches = Vec::new();
+    for kind in lists {
+        for _ in 0..reader.count().ok()?? {
+            watches.push((*kind, decode_path(reader)?));
+        }
+    }
+    Some(Request::SetWatches { after, watches })
+}
+
+fn decode_op(opcode: i32, reader: &mut Reader<'_>) -> Option<Op> {
+    let path = decode_path(reader)?;
+    let selector = |number| WatchSelector::ALL.into_iter().find(|selector| *selector as i32 == number);
+    let action = match opcode {
+        opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
+            Action::Create(decode_create(opcode != opcode::CREATE, reader)?)
+        }
+        CREATE_IF_NOT_EXISTS => Action::CreateIfNotExists(decode_create(false, reader)?),
+        opcode::DELETE => Action::Delete { version: reader.i32().ok()? },
+        REMOVE_RECURSIVE => Action::RemoveRecursive { limit: reader.i32().ok()?.cast_unsigned() },
+        opcode::SET_DATA => Action::SetData { data: decode_data(reader)?, version: reader.i32().ok()? },
+        opcode::SET_ACL => Action::SetAcl { acl: decode_acl(reader)?, version: reader.i32().ok()? },
+        opcode::CHECK => Action::Check { version: reader.i32().ok()? },
+        CHECK_NOT_EXISTS => Action::CheckNotExists { version: reader.i32().ok()? },
+        opcode::EXISTS => Action::Exists { watch: reader.bool().ok()? },
+        opcode::GET_DATA => Action::GetData { watch: reader.bool().ok()? },
+        opcode::GET_CHILDREN => Action::GetChildren { watch: reader.bool().ok()?, form: ListForm::Names },
+        opcode::GET_CHILDREN2 => Action::GetChildren { watch: reader.bool().ok()?, form: ListForm::WithStat },
+        FILTERED_LIST => {
+            let watch = reader.bool().ok()?;
+            Action::GetChildren { watch, form: *FILTERS.get(usize::from(reader.u8().ok()?))? }
+        }
+        opcode::GET_ACL => Action::GetAcl,
+        opcode::GET_ALL_CHILDREN_NUMBER => Action::CountDescendants,
+        opcode::GET_EPHEMERALS => Action::GetEphemerals,
+        opcode::SYNC => Action::Sync,
+        opcode::ADD_WATCH => Action::AddWatch { is_recursive: reader.i32().ok()? == 1 },
+        opcode::CHECK_WATCHES => Action::CheckWatches(selector(reader.i32().ok()?)?),
+        opcode::REMOVE_WATCHES => Action::RemoveWatches(selector(reader.i32().ok()?)?),
+        _ => return None,
+    };
+    Some(Op { path, action })
+}
+
+fn decode_create(returns_stat: bool, reader: &mut Reader<'_>) -> Option<Create> {
+    let data = decode_data(reader)?;
+    let acl = decode_acl(reader)?;
+    let flags = reader.i32().ok()?;
+    let mode = match flags {
+        0 | 2 => Mode::Persistent,
+        1 | 3 => Mode::Ephemeral,
+        4 => Mode::Container,
+        5 | 6 => Mode::Ttl { ms: reader.i64().ok()? },
+        _ => return None,
+    };
+    let returns_stat = returns_stat || mode == Mode::Container;
+    Some(Create { mode, is_sequential: matches!(flags, 2 | 3 | 6), returns_stat, data, acl })
+}
