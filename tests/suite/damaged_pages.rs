@@ -26,6 +26,8 @@ use crate::{start, under_test};
 const LIMIT: Duration = Duration::from_secs(60);
 /// Enough for two log segments and some snapshots.
 const DISK_MIB: u64 = 64;
+/// Enough that the server keeps its older snapshots. It removes them at once if fewer than five segments would fit.
+const AMPLE_DISK_MIB: u64 = 160;
 const PAGE: u64 = 4096;
 const NODES: usize = 200;
 /// The part of an error message that blames the disk.
@@ -106,7 +108,7 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
 
 #[test]
 fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
-    let mut server = start(Settings::new().disk_mib(DISK_MIB).line("snapCount", 10));
+    let mut server = start(Settings::new().disk_mib(AMPLE_DISK_MIB).line("snapCount", 10));
     let mut session = Session::open(server.address());
     create(&mut session, 0..NODES);
     let complete = |server: &Server| {
@@ -118,6 +120,7 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
         complete(&server).len() >= 2
     });
     server.kill();
+    assert!(!server.log().contains("space is short"), "{}", server.log());
     let newest = complete(&server).pop().expect("there are two");
     // The next start would first delete unfinished snapshots, which would free space for the page.
     let begun = files(&server, "snapshots", "snapshot.")
