@@ -3,7 +3,7 @@
 //! In ZooKeeper it never does. A server that reaches only the leader then never joins, and neither does one that has missed
 //! a handover, if the successor needs it. Counting itself is safe, because the leader still needs the promises of a quorum.
 //!
-//! For the same reason, it may take the word of a leader whose other followers it cannot hear.
+//! For the same reason, it may join a leader whose other followers it cannot hear.
 //!
 //! Invariant: only a report of the leader itself has this effect, and only on a server that votes and is known to belong to the
 //! same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
@@ -56,7 +56,8 @@ fn is_new_successor(leader: &Vote) -> bool {
     leader.epoch < 0
 }
 
-/// An active leader reports its new epoch, with the zxid that it had at its election.
+/// Returns whether a leader may be active. It then reports its new epoch, with the zxid that it had at its election. After an
+/// epoch without transactions, a leader that is only elected looks the same. Joining that one costs at most a failed term.
 fn is_active(leader: &Vote) -> bool {
     leader.epoch > i64::from(Zxid::from_wire(leader.zxid).epoch().to_u32())
 }

@@ -50,7 +50,7 @@ impl Founding {
         self.answers.get(&sid) == Some(&Answer::Empty)
     }
 
-    /// Forgets who was empty, once in each `epoch` in which this member serves. A voter that gets data does not report that.
+    /// Forgets which voters were empty, once in each `epoch` in which this member serves. A voter that gets data does not report that.
     pub fn on_serving(&mut self, epoch: Epoch) {
         if core::mem::replace(&mut self.served_in, epoch) != epoch {
             self.answers.values_mut().for_each(|answer| *answer = Answer::MayHaveData);

@@ -1,10 +1,10 @@
 //! Makes a looking member [yield](super::yielding) while it hears other voters, but no quorum.
 //!
 //! A voter that it reaches passes its vote on. The others adopt that vote, and keep it although the member can never lead. It is
-//! not even elected, so no term fails and starts a yield. A connection proves nothing, because a stopped process still has its own.
+//! not even elected, so no term fails and starts a yield. An open connection is not enough, because a paused process keeps its connections.
 //!
-//! Invariant: a member that hears no other voter stays a candidate, because its vote misleads nobody. With a majority of three
-//! voters, this rule therefore never applies.
+//! Invariant: a member that hears no other voter stays a candidate, because it has no sign that its vote spreads. If
+//! any two voters are a quorum, this rule therefore never applies.
 
 use alloc::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use probe::Probe;
 use super::Peer;
 use crate::outbox::Outbox;
 
-/// For how many suspect timeouts a voter must be silent. A looking voter repeats its vote several times in that period.
+/// For how many suspect timeouts a voter must be silent. Late in a long election, votes are repeated less often than that.
+/// A member may then yield briefly, until the voters have answered its new round.
 const SILENCE_FACTOR: i64 = 4;
 
 /// Which voters a member hears while it has no leader.
@@ -24,7 +25,7 @@ pub(super) struct Minority {
     heard_at: BTreeMap<Sid, Millis>,
     /// When its current election began.
     pub looking_since: Millis,
-    /// While it yields: the time from which the voters that it has heard count.
+    /// While it yields: the start of the period in which it must hear a quorum.
     yields_since: Option<Millis>,
 }
 

@@ -38,7 +38,7 @@ pub struct Entry {
     pub txn: Rc<Txn>,
     /// Its predecessor.
     pub prev: Zxid,
-    /// Who has proposed it, and when.
+    /// The leader that has proposed it, and the time.
     pub proposal: Proposal,
     /// The state after it.
     pub state: State,

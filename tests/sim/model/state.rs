@@ -86,7 +86,7 @@ pub struct Trigger {
     pub kind: EventKind,
     /// The znode.
     pub path: Path,
-    /// The ACL that decides who is notified.
+    /// The ACL that decides which connections are notified.
     pub acl: Acl,
 }
 

@@ -402,7 +402,7 @@ impl Requests {
             3 => vec![AclEntry::user(acl::READ, User::Bob), AclEntry::user(acl::ALL, User::Alice)],
             4 => vec![AclEntry::new(acl::ALL, "auth", "")],
             5 => vec![AclEntry::anyone(acl::ALL); 2],
-            6 => vec![AclEntry::new(acl::ALL, self.random.pick(&["world", "digest", "none"]), "nobody")],
+            6 => vec![AclEntry::new(acl::ALL, self.random.pick(&["world", "digest", "none"]), "absent")],
             _ => Vec::new(),
         };
         Acl(entries.into())
