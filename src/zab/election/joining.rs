@@ -25,7 +25,7 @@ impl Election {
             return false;
         }
         let may_follow = match running.initial.zxid {
-            ABSTAINING => self.yields_to(vote),
+            ABSTAINING => self.yields_to(vote) || self.yields_under(vote),
             _ => !would_depose(&running.initial, vote),
         };
         // The other voters may be about to replace that leader. They have until our vote is first resent.
@@ -38,6 +38,12 @@ impl Election {
         let has_quorum = is_trusted || self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
         Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && finds_no_other && has_quorum);
         may_follow && (is_new_successor(vote) || finds_no_other) && has_quorum
+    }
+
+    /// Returns whether this server yields, and can follow an active `leader`. That leader's vote lacks the writes of its own epoch.
+    fn yields_under(&self, leader: &Vote) -> bool {
+        let own = self.yields_with.map(|history| self.history_vote(history));
+        is_active(leader) && own.is_some_and(|own| !would_depose(&own, leader))
     }
 
     /// Returns whether the sender has the data of this ensemble, and has not just taken over the address of a member.
