@@ -35,6 +35,8 @@ pub struct Portable {
     pub replied_zxid: i64,
     /// The highest zxid of a reply or a notification.
     pub seen_zxid: i64,
+    /// The highest zxid of a notification that has arrived in order.
+    notified_zxid: i64,
     /// What persistent watches have reported since the last reply. One-shot watches need no such record, because the
     /// events that they have reported removed them.
     pub last_events: LastEvents,
@@ -60,13 +62,14 @@ impl Portable {
             watches: Watches::default(),
             replied_zxid: zxid,
             seen_zxid: zxid,
+            notified_zxid: 0,
             last_events: LastEvents::default(),
         }
     }
 
     /// Returns the zxid up to which the client has all events.
     pub fn events_zxid(&self) -> i64 {
-        self.replied_zxid.max(self.last_events.zxid - 1)
+        self.replied_zxid.max(self.notified_zxid - 1)
     }
 
     /// Records a reply that the client receives. Returns `None` if the session must not move from now on.
@@ -96,6 +99,12 @@ impl Portable {
 
     /// Records a notification that the client receives. Returns whether it consumed a one-shot watch.
     pub fn on_event(&mut self, zxid: i64, record: &[u8]) -> bool {
+        self.notified_zxid = self.notified_zxid.max(zxid);
+        self.on_unordered_event(zxid, record)
+    }
+
+    /// Does the same during a setWatches, which may still report earlier changes.
+    pub fn on_unordered_event(&mut self, zxid: i64, record: &[u8]) -> bool {
         self.seen_zxid = self.seen_zxid.max(zxid);
         if self.watches.has_persistent() {
             self.last_events.add(zxid, record);

@@ -210,7 +210,7 @@ impl Session {
             }
             (xid::NOTIFICATION, Step::Rewatching { .. }) => {
                 // setWatches reports a deletion twice if both the data and the children were watched.
-                if portable.on_event(header.zxid, record) {
+                if portable.on_unordered_event(header.zxid, record) {
                     Probe::ProxyRewatchFindsEvent.reach();
                     replay_event(frame, cx);
                 }

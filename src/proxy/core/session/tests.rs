@@ -2,6 +2,7 @@
 
 mod busy;
 mod ensembles;
+mod events;
 
 use std::collections::BTreeMap;
 
