@@ -195,6 +195,7 @@ impl TreeLoader {
             self.tree.acls.release(number);
         }
         self.tree.last_zxid = zxid;
+        self.tree.loaded_zxid = zxid;
         self.tree.quota_rebuild();
         self.tree
     }

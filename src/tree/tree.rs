@@ -44,6 +44,8 @@ pub struct Tree {
     pub(crate) sessions: BTreeMap<i64, i32>,
     /// The last fence of each open session that its client has resumed. Snapshots do not contain this.
     pub(crate) resumed_at: NumberMap<i64, Zxid>,
+    /// The zxid of the snapshot from which the tree was loaded.
+    pub(crate) loaded_zxid: Zxid,
     pub(crate) ephemerals: NumberMap<i64, Ephemerals>,
     /// The nodes in `ephemerals`, in an order in which a scan can resume.
     pub(crate) ephemeral_ids: IdSet,
@@ -117,6 +119,7 @@ impl Tree {
             options,
             sessions: BTreeMap::new(),
             resumed_at: NumberMap::default(),
+            loaded_zxid: Zxid::ZERO,
             ephemerals: NumberMap::default(),
             ephemeral_ids: IdSet::default(),
             containers: IdSet::default(),
@@ -270,6 +273,11 @@ impl Tree {
     /// Returns the last fence with which the session's client resumed it, unless that is older than the tree's snapshot.
     pub fn resumed_at(&self, session: SessionId) -> Option<Zxid> {
         self.resumed_at.get(&session.to_i64()).copied()
+    }
+
+    /// Returns whether [`resumed_at`](Tree::resumed_at) knows of every fence after `zxid`.
+    pub fn knows_resumes_after(&self, zxid: Zxid) -> bool {
+        zxid >= self.loaded_zxid
     }
 
     /// Records that a session's client has resumed it before `zxid`, where no fence records that. Only this copy of the tree

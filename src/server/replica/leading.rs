@@ -75,6 +75,13 @@ impl Sequencer {
         }
     }
 
+    /// Gives these sessions other timeouts, in ms. Ignores those that are not open.
+    pub fn renew_all(&mut self, timeouts: Vec<(SessionId, i32)>, now: Millis) {
+        for (session, timeout_ms) in timeouts {
+            self.tracker.renew(session, timeout_ms, now);
+        }
+    }
+
     pub fn tracker(&self) -> &SessionTracker {
         &self.tracker
     }
@@ -263,10 +270,17 @@ impl Leading<'_> {
 
     /// Handles a learner's report of active sessions.
     pub fn on_touched(&mut self, link: LinkId, touched: &[(SessionId, i32)]) {
-        for &(session, _) in touched {
+        for &(session, timeout_ms) in touched {
+            if self.state(session) != SessionState::Open {
+                continue;
+            }
             self.touch(session);
-            if self.state(session) == SessionState::Open && !self.sessions.claim(session, link) {
+            let is_first_claim = self.sessions.owner(session).is_none();
+            if !self.sessions.claim(session, link) {
                 self.member().dismiss(link, session);
+            } else if is_first_claim && timeout_ms > 0 {
+                // The tree has only a session's first timeout. A later report may be older than a resume under this leader.
+                self.renew(session, timeout_ms);
             }
         }
     }

@@ -123,7 +123,11 @@ impl Requests<'_> {
     /// Called when a quorum has confirmed this leader in `round`.
     pub fn on_confirmed(&mut self, round: u64) {
         while let Some((_, upto, waiter)) = self.clients.syncs.unconfirmed.pop_front_if(|sync| sync.0 <= round) {
-            self.complete_sync_after(upto, waiter);
+            match waiter {
+                // It needs no commit, so none piles up while the disks are stalled.
+                SyncWaiter::Refusal(..) => self.complete_sync(waiter),
+                waiter => self.complete_sync_after(upto, waiter),
+            }
         }
     }
 
@@ -144,7 +148,7 @@ impl Requests<'_> {
             self.clients.sessions.on_closed(session, self.now.monotonic);
             match self.role {
                 Role::Standalone(sequencer) | Role::Leader(_, sequencer, _) => sequencer.on_closed(session),
-                Role::Learner(_, revalidations) => revalidations.set_queued(session, false),
+                Role::Learner(_, revalidations) => revalidations.on_closed(session),
                 Role::Looking(_) => {}
             }
         }
@@ -298,6 +302,7 @@ impl Requests<'_> {
             SyncWaiter::Backup(sender) => _ = sender.send(self.db.announced()),
             SyncWaiter::Revalidation(resumption) => self.send_revalidation(resumption),
             SyncWaiter::Revalidated { session, is_valid } => self.finish_revalidation(session, is_valid),
+            SyncWaiter::Refusal(origin, session) => self.reject(origin, session),
         }
     }
 }

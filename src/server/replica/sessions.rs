@@ -118,8 +118,10 @@ impl Sessions {
 
     /// Forgets all owners, because all connections are being closed.
     pub fn release_all(&mut self) {
-        (self.owners, self.handshakes) = Default::default();
-        self.stop_reporting();
+        self.owners = HashMap::default();
+        self.handshakes = VecDeque::new();
+        self.reported = HashMap::default();
+        self.touched = HashMap::default();
     }
 
     /// Closes the local connection that owns `session`. Its requests that are not ordered or forwarded yet are rejected.
@@ -146,8 +148,11 @@ impl Sessions {
         self.reported.insert(session, timeout_ms);
     }
 
-    pub fn stop_reporting(&mut self) {
-        (self.reported, self.touched) = Default::default();
+    /// Stops reporting to a leader. Returns the sessions that were reported, with their timeouts in ms.
+    pub fn stop_reporting(&mut self) -> Vec<(SessionId, i32)> {
+        self.touch_all();
+        self.reported = HashMap::default();
+        self.take_touched()
     }
 
     /// Includes a session in the next report.

@@ -61,6 +61,103 @@ fn a_proxy_cannot_take_a_session_back_from_its_client() {
     }
 }
 
+/// Regression: a snapshot has no fences, so the restarted members accepted the move.
+#[test]
+fn a_proxy_cannot_take_a_session_back_after_the_members_have_restarted() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&["snapCount=20"]));
+        let mut writer = ensemble.session(0);
+        let mut abandoned = Proxied::open_on(ensemble.connection(0));
+        let (_, old) = abandoned.sync();
+        abandoned.moved_to(ensemble.connection(0));
+        for _ in 0..100 {
+            writer.set("/", &[0; 1000], -1).expect("it serves");
+        }
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[0, 1, 2]);
+        ensemble.restart(&[0, 1, 2]);
+        let [_, follower, _] = ensemble.roles();
+        ensemble.run_for(10 * MILLI);
+        assert!(!abandoned.is_movable_to(ensemble.connection(follower), old));
+    });
+}
+
+#[test]
+fn a_follower_knows_the_resumes_that_a_restarted_leader_has_forgotten() {
+    for_seeds(2, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&["snapCount=20"]));
+        assert_eq!(ensemble.wait_for_agreement(), 2);
+        let [idle, mut abandoned] = [(); 2].map(|()| Proxied::open_on(ensemble.connection(0)));
+        let (_, old) = abandoned.sync();
+        abandoned.moved_to(ensemble.connection(0));
+        let mut writer = ensemble.session(0);
+        for _ in 0..100 {
+            writer.set("/", &[0; 1000], -1).expect("it serves");
+        }
+        ensemble.run_for(SECOND);
+        ensemble.kill(&[1]);
+        ensemble.restart(&[1]);
+        ensemble.kill(&[2]);
+        assert_eq!(ensemble.wait_for_agreement(), 1);
+        ensemble.run_for(10 * MILLI);
+        assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
+        assert!(idle.is_movable_to(ensemble.connection(0), old));
+    });
+}
+
+/// Regression: the next leader took the session's first timeout from the tree, although the client had stayed connected.
+#[test]
+fn a_renegotiated_timeout_outlasts_an_election() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, one, other] = ensemble.roles();
+        // One of these members becomes the leader.
+        let sessions = [one, other].map(|node| {
+            let first = ensemble.session_with(node, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+            ensemble.session_with(node, &Handshake { timeout_ms: 30_000, ..first.resume_handshake() })
+        });
+        ensemble.kill(&[leader]);
+        ensemble.run_for(10 * SECOND);
+        for mut session in sessions {
+            assert!(session.exists("/", false).is_ok());
+        }
+    });
+}
+
+/// A report from before the resume reaches the leader after it.
+#[test]
+fn a_followers_report_does_not_restore_an_earlier_timeout() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [_, follower, _] = ensemble.roles();
+        let mut first = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+        ensemble.run_for(SECOND);
+        first.exists("/", false).expect("the root exists");
+        let resume = Handshake { timeout_ms: 30_000, ..first.resume_handshake() };
+        let mut second = ensemble.handshake(follower, &resume).expect("the session is open");
+        ensemble.run_for(10 * SECOND);
+        assert!(second.exists("/", false).is_ok());
+    });
+}
+
+/// Regression: the leader did not know the session, and the client gave it up with its ephemerals.
+#[test]
+fn a_deposed_leader_does_not_report_a_session_of_its_successor_as_expired() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, one, other] = ensemble.roles();
+        let mut connection = ensemble.connection(leader);
+        let paused = ensemble.pause(leader);
+        ensemble.isolate(leader);
+        ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        let resume = Handshake { last_zxid_seen: 0, ..ensemble.session(one).resume_handshake() };
+        connection.send_frame(&resume.encode());
+        ensemble.run_for(10 * MILLI);
+        ensemble.lift(paused);
+        assert!(connection.closes());
+    });
+}
+
 #[test]
 fn silent_connections_are_closed_on_every_port() {
     for_seeds(2, |seed| {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use futures_channel::oneshot;
 use ids::{SessionId, Zxid};
 
-use crate::mailbox::messages::ReplyTo;
+use crate::mailbox::messages::{ClientConn, ReplyTo};
 use crate::replica::sessions::pending::Resumption;
 
 /// Waits for the result of a sync.
@@ -25,6 +25,8 @@ pub enum SyncWaiter {
     Revalidation(Resumption),
     /// A ZooKeeper leader's reply to a revalidation, which may have overtaken the session's earlier transactions.
     Revalidated { session: SessionId, is_valid: bool },
+    /// A handshake that the leader has refused. That is final only if the leader has not been replaced.
+    Refusal(ClientConn, SessionId),
 }
 
 /// The syncs in each stage, oldest first.
@@ -41,6 +43,20 @@ pub struct Syncs {
 impl Syncs {
     pub fn len(&self) -> usize {
         self.forwarded.len() + self.unconfirmed.len() + self.applying.len()
+    }
+
+    /// Removes the refusals when their term ends, and returns their connections.
+    pub fn take_refusals(&mut self) -> Vec<ClientConn> {
+        let mut origins = Vec::new();
+        let mut stays = |waiter: &SyncWaiter| {
+            let SyncWaiter::Refusal(origin, _) = waiter else { return true };
+            origins.push(*origin);
+            false
+        };
+        self.forwarded.retain(&mut stays);
+        self.unconfirmed.retain(|(.., waiter)| stays(waiter));
+        self.applying.retain(|(_, waiter)| stays(waiter));
+        origins
     }
 
     /// Takes all syncs, oldest first. Their rounds ended with their term, and the proposals that they wait for may have

@@ -100,6 +100,10 @@ impl Driver<'_> {
         self.state.stats.on_standing(standing, self.member.clock_read_at().monotonic);
         let (before, ended) = (self.member.replace_standing(standing), self.role.end_term());
         self.while_looking(|waiting| waiting.leave());
+        // The next leader may know these sessions.
+        for origin in self.clients.syncs.take_refusals() {
+            self.clients.frontends.disconnect(origin);
+        }
         match (standing, ended) {
             (ServingState::Idle, _) if before == ServingState::Idle => {}
             (ServingState::Idle, ended) => self.on_leader_lost(matches!(before, ServingState::Leading { .. }), ended),
@@ -157,9 +161,10 @@ impl Driver<'_> {
 
     fn lead(&mut self, term: Term) -> Mode {
         self.db.begin_epoch(Zxid::new(term.epoch, self.state.first_counter));
-        // A leader tracks its clients itself. Entries left over from following would be claimed at the next handover.
-        self.clients.sessions.stop_reporting();
-        let sequencer = Sequencer::new(self.db, self.state.tick_ms, self.member.clock_read_at().monotonic);
+        let now = self.member.clock_read_at().monotonic;
+        let mut sequencer = Sequencer::new(self.db, self.state.tick_ms, now);
+        // A leader tracks its clients itself, with the timeouts of their connections.
+        sequencer.renew_all(self.clients.sessions.stop_reporting(), now);
         tracing::info!(sessions = sequencer.tracker().len(), "leading");
         *self.role = Role::Leader(term, sequencer, Fences::default());
         Mode::Leader

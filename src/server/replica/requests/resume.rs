@@ -17,6 +17,9 @@
 //! orders no fences, so that its zxids are those of ZooKeeper, and a leader with a full disk cannot. They remember a resume in
 //! memory instead. Until the next write, the old and the new connection have seen the same zxid, so neither can be moved.
 //!
+//! A snapshot has no fences, so a member knows only those after the one that it has loaded. The leader or the session's new member
+//! must know them far enough back, or the move is refused.
+//!
 //! Invariant: a session is resumed only after its fence has committed, and never while it is closing. Every member applies the
 //! fence before it serves under a later leader, and closes its connection unless the fence names it. A client that has seen a
 //! lost write cannot resume its session, because it may rely on that write, for example to hold a lock.
@@ -62,13 +65,18 @@ impl Requests<'_> {
             Probe::ResumeSuperseded.reach_if(is_password_right);
             return self.reject(origin, session);
         }
+        if self.role.leads() && self.may_have_forgotten_resume(resumption) {
+            // After a disconnect, the proxy tries another member, which may know more.
+            let has_learner = self.member.as_ref().is_some_and(|member| member.peer().handlers().next().is_some());
+            return if has_learner { self.clients.frontends.disconnect(origin) } else { self.reject(origin, session) };
+        }
         let sessions = &mut self.clients.sessions;
         if is_local && sessions.locals_mut().tracker_mut().renew(session, timeout_ms, self.now.monotonic) {
             sessions.transfer(session, Owner::Here(origin));
         } else if let Role::Learner(..) = self.role {
-            return self.ask_leader(origin, resumption);
+            return self.ask_leader(origin, self.vouch_for(resumption));
         } else if !self.change_owner(resumption, Owner::Here(origin)) {
-            return self.reject(origin, session);
+            return self.reject_unknown(origin, session);
         }
         let after = match self.role {
             Role::Leader(.., fences) => fences.last(),
@@ -80,6 +88,16 @@ impl Requests<'_> {
             Role::Looking(_) | Role::Learner(..) => None,
         };
         self.clients.sessions.grant_after(after, session, origin);
+    }
+
+    /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its session until then.
+    /// The leader knows the rest.
+    fn vouch_for(&self, resumption: Resumption) -> Resumption {
+        if self.may_have_forgotten_resume(resumption) {
+            return resumption;
+        }
+        let moved_after = resumption.moved_after.map(|seen| seen.max(Zxid::new(self.epoch(), 0)));
+        Resumption { moved_after, ..resumption }
     }
 
     fn ask_leader(&mut self, origin: ClientConn, resumption: Resumption) {
@@ -114,7 +132,8 @@ impl Requests<'_> {
         if self.leading().is_none_or(|leading| leading.is_leaving(link)) {
             return;
         }
-        let is_valid = !self.is_superseded(resumption) && self.change_owner(resumption, Owner::There(link));
+        let may_be_superseded = self.is_superseded(resumption) || self.may_have_forgotten_resume(resumption);
+        let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(link));
         let reply = Revalidated { link, resumption, is_valid };
         if !self.fences().is_some_and(|fences| fences.delay(reply)) {
             self.answer_learner(reply);
@@ -193,12 +212,13 @@ impl Requests<'_> {
 
     pub(super) fn finish_revalidation(&mut self, session: SessionId, is_valid: bool) {
         let Role::Learner(_, revalidations) = self.role else { return };
-        let Some((origin, timeout_ms, is_last)) = revalidations.pop(session) else { return };
+        let Some((origin, timeout_ms, may_have_session)) = revalidations.pop(session) else { return };
         if !is_valid {
-            return self.reject(origin, session);
+            return self.reject_unknown(origin, session);
         }
-        // The next revalidation could take the session back from another member, ahead of this connection's writes.
-        if !is_last {
+        // The next revalidation could take the session back from another member, ahead of this connection's writes. And
+        // if the session has just ended, no later transaction would close the connection.
+        if !may_have_session {
             return self.clients.frontends.disconnect(origin);
         }
         self.clients.sessions.report(session, timeout_ms);
@@ -216,6 +236,12 @@ impl Requests<'_> {
             || self.fences().is_some_and(|fences| fences.has_resumed(session, seen))
     }
 
+    /// Returns whether a proxy asks to move a session from a zxid before the fences that this member knows.
+    fn may_have_forgotten_resume(&self, resumption: Resumption) -> bool {
+        let is_forgotten = |seen| !self.db.tree().borrow().knows_resumes_after(seen);
+        self.member.is_some() && resumption.moved_after.is_some_and(is_forgotten)
+    }
+
     /// Reports a session as expired to a client that has seen a lost write, and closes the session. If the leader does not
     /// close it, the session times out, because its client has given it up.
     fn expire_after_loss(&mut self, origin: ClientConn, session: SessionId, seen: Zxid) {
@@ -226,7 +252,17 @@ impl Requests<'_> {
         }
     }
 
-    fn reject(&self, origin: ClientConn, session: SessionId) {
+    /// Rejects a session once a quorum has confirmed the leader. A deposed one does not know the sessions of its successor.
+    fn reject_unknown(&mut self, origin: ClientConn, session: SessionId) {
+        let can_confirm = matches!(self.role, Role::Leader(..) | Role::Learner(..)) && !self.role.follows_zookeeper();
+        if can_confirm {
+            self.sync(SyncWaiter::Refusal(origin, session));
+        } else {
+            self.reject(origin, session);
+        }
+    }
+
+    pub(super) fn reject(&self, origin: ClientConn, session: SessionId) {
         self.clients.frontends.post(origin.frontend, ToFrontend::SessionRefused(origin.conn, session));
     }
 

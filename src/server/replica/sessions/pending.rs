@@ -72,6 +72,8 @@ impl Fences {
 pub struct Revalidations {
     /// The connections of each session with their timeouts in ms, oldest first. No queue is empty.
     waiting: HashMap<SessionId, VecDeque<(ClientConn, i32)>>,
+    /// Those sessions whose end has overtaken the leader's reply.
+    closed: HashSet<SessionId>,
     /// Under a ZooKeeper leader: the open sessions whose requests it may still have in its queue. Only a sync proves that
     /// it has none, because a transaction with the same cxid can come from another connection.
     maybe_queued: Option<HashSet<SessionId>>,
@@ -79,7 +81,7 @@ pub struct Revalidations {
 
 impl Revalidations {
     pub fn new(is_leader_ringkeeper: bool) -> Revalidations {
-        Revalidations { waiting: HashMap::new(), maybe_queued: (!is_leader_ringkeeper).then(HashSet::new) }
+        Revalidations { maybe_queued: (!is_leader_ringkeeper).then(HashSet::new), ..Revalidations::default() }
     }
 
     /// Whether the leader runs ZooKeeper, which logs no fence when a session moves.
@@ -97,15 +99,25 @@ impl Revalidations {
         }
     }
 
+    /// Records that a transaction has closed a session.
+    pub fn on_closed(&mut self, session: SessionId) {
+        self.set_queued(session, false);
+        if self.waiting.contains_key(&session) {
+            self.closed.insert(session);
+        }
+    }
+
     pub fn push(&mut self, origin: ClientConn, resumption: Resumption) {
         self.waiting.entry(resumption.session).or_default().push_back((origin, resumption.timeout_ms));
     }
 
-    /// Takes the oldest connection that waits for `session`. Also returns its timeout, and whether it was the last one.
+    /// Takes the oldest connection that waits for `session`. Also returns its timeout, and whether it may have the session:
+    /// it was the last one, and the session has not ended.
     pub fn pop(&mut self, session: SessionId) -> Option<(ClientConn, i32, bool)> {
         let waiting = self.waiting.get_mut(&session)?;
         let (origin, timeout_ms) = waiting.pop_front().expect("no queue is empty");
-        Some((origin, timeout_ms, waiting.is_empty() && self.waiting.remove(&session).is_some()))
+        let is_last = waiting.is_empty() && self.waiting.remove(&session).is_some();
+        Some((origin, timeout_ms, is_last && !self.closed.remove(&session)))
     }
 
     /// Closes the connections, because the leader will not answer. Their clients try again.

@@ -413,6 +413,19 @@ fn a_revalidation_waits_for_the_requests_that_a_zookeeper_leader_has_queued() {
     }
 }
 
+/// Regression: the fence and the end of the session were committed together, and the member then served the session.
+#[test]
+fn a_session_that_ends_before_the_leaders_reply_is_not_granted() {
+    let mut bench = Harness::with_two_writes();
+    bench.replica.clients.abandon(SESSION);
+    bench.attach(2);
+    let zxid = Zxid::new(Epoch::new(EPOCH), 2);
+    bench.proposal(zxid, 0, TxnOp::CloseSession { paths: None });
+    bench.receive(Packet::Commit { zxid });
+    bench.handler().on_revalidated(SESSION, true);
+    assert_eq!(bench.sent(), ["apply", "close"]);
+}
+
 /// Regression: the client started its xids again, and its first write got the reply of one from its previous connection.
 #[test]
 fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
