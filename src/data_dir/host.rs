@@ -48,6 +48,8 @@ pub struct FixedLimits {
     pub history_bytes: usize,
     /// The most log bytes that one read returns for a member that is catching up.
     pub log_part_bytes: usize,
+    /// A member that lacks at most this much of the log gets the log, whatever the size of the snapshot.
+    pub short_log_bytes: u64,
     /// How long an election waits for a better vote after a quorum agrees.
     pub election_settle_ms: i64,
     /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
@@ -88,6 +90,7 @@ impl Host for OsHost {
         FixedLimits {
             history_bytes: ZabLimits::default().kept_bytes,
             log_part_bytes: READ_MAX_BYTES,
+            short_log_bytes: SHORT_LOG_BYTES,
             election_settle_ms: ElectionSettings::default().settle_ms,
             priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: usize::MAX,
@@ -99,3 +102,5 @@ impl Host for OsHost {
 
 /// The maximum size of the entries in one response to `ToLog::Read`. A single entry may exceed it.
 pub const READ_MAX_BYTES: usize = 1 << 20;
+/// The value of [`FixedLimits::short_log_bytes`] in a real server.
+pub(crate) const SHORT_LOG_BYTES: u64 = 4 << 20;

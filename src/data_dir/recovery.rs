@@ -296,6 +296,7 @@ fn store_options<H: Host>(config: &Config, strategy: Strategy) -> StoreOptions {
     StoreOptions {
         threads: limits.load_threads,
         part_max_bytes: limits.log_part_bytes,
+        short_log_bytes: limits.short_log_bytes,
         ..StoreOptions::new(config, strategy)
     }
 }

@@ -6,11 +6,13 @@
 //! - [`promises`]: what a member sends to its leader is on its disk, and survives its crashes.
 //! - [`roles`]: each epoch has one leader. [`progress`]: the ensemble serves while faults last, and causes no storm.
 //! - [`clients`]: every reply, event, closed connection and expired session is one that the model allows.
+//! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
 //! Invariant: events arrive in true time order. A rule is checked at the moment at which it applies, unless it depends on what
 //! happens later. [`Checks::finish`] checks those.
 
+pub mod alarms;
 pub mod clients;
 pub mod contents;
 pub mod event;
@@ -25,7 +27,7 @@ pub mod rules;
 #[cfg(test)]
 mod tests;
 
-use crate::faults::Crash;
+use crate::faults::{Crash, Fault};
 use crate::files::OnDisk;
 use crate::model::Zxid;
 use crate::network::NodeId;
@@ -35,6 +37,7 @@ use crate::world::Traffic;
 use clients::Clients;
 use event::{Adoption, CheckEvent, Position};
 use history::{History, Proposal};
+use housekeeping::Chores;
 use progress::{Activity, Progress};
 use promises::Promises;
 use quorums::Quorums;
@@ -52,6 +55,7 @@ pub struct Checks {
     quorums: Quorums,
     promises: Promises,
     progress: Progress,
+    chores: Chores,
     clients: Clients,
     /// When the deadlines are checked next.
     deadlines_at: Micros,
@@ -79,6 +83,7 @@ impl Checks {
             quorums: Quorums::new(&rules),
             promises: Promises::default(),
             progress: Progress::default(),
+            chores: Chores::default(),
             clients: Clients::default(),
             deadlines_at: 0,
             rules,
@@ -93,6 +98,11 @@ impl Checks {
     /// Returns the members' roles so far.
     pub fn roles(&self) -> &Roles {
         &self.roles
+    }
+
+    /// Returns whether a server has yet to repair its files.
+    pub fn awaits_repair(&self) -> bool {
+        self.chores.has_repair()
     }
 
     /// Handles the report of a server or a proxy.
@@ -116,6 +126,10 @@ impl Checks {
                     self.commit(now, node, position.zxid)?;
                 }
             }
+            CheckEvent::CatchesUp(zxid) if self.history.get(zxid).is_some() => {
+                self.quorums.check_commit(zxid, &self.history)?;
+            }
+            CheckEvent::CatchesUp(_) => {}
             CheckEvent::Loaded(position) => {
                 self.roles.set(now, node, Role::Loading)?;
                 self.history.on_loaded(node, position)?;
@@ -125,10 +139,10 @@ impl Checks {
             CheckEvent::Idle => self.roles.set(now, node, Role::Idle)?,
             CheckEvent::ReusesZxids(last) => self.history.forget_after(last)?,
             CheckEvent::Rewound(last) => self.rewind(now, last)?,
-            CheckEvent::OnDisk(disk) => self.on_disk(node, disk)?,
+            CheckEvent::OnDisk(disk) => self.on_disk(now, node, disk)?,
             CheckEvent::AdoptsEpoch(adoption) => self.on_adoption(now, node, &adoption)?,
             CheckEvent::Promised(promise) => {
-                self.progress.count(now, node, Activity::Promise, 1)?;
+                self.progress.count(now, node, Activity::Promise, promise.is_new.into())?;
                 self.quorums.on_promise(node, promise);
                 self.promises.on_promise(node, promise, &self.history)?;
             }
@@ -150,10 +164,15 @@ impl Checks {
                 housekeeping::check_scrubbed(node, self.facts(now))?;
                 self.quorums.on_damage(node);
             }
+            CheckEvent::Needs(chore, is_needed) => self.chores.set(node, chore, is_needed, now, &self.rules),
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
-            CheckEvent::Proxied(conn, event) => self.clients.on_proxy_event(conn, event, &self.history),
+            CheckEvent::LoggedError(text) => alarms::check(node, &text, &self.rules)?,
+            CheckEvent::Proxied(conn, event) => {
+                let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
+                self.clients.on_proxy_event(node, conn, event, facts)?;
+            }
         }
         Ok(())
     }
@@ -171,13 +190,19 @@ impl Checks {
     /// Handles the end of any process.
     pub fn on_crash(&mut self, now: Micros, node: NodeId, how: Crash) {
         if node >= self.rules.servers {
-            return self.clients.on_crash(node);
+            return self.clients.on_crash(node, &self.rules);
         }
         self.roles.set(now, node, Role::Down).expect("any member may be down");
         self.history.on_crash(node);
+        self.chores.on_crash(node);
         if how == Crash::Wiped {
             self.on_wiped(node);
         }
+    }
+
+    /// Replaces the planned fault with this index by the one that it has become.
+    pub fn on_aimed(&mut self, index: usize, fault: Fault) {
+        self.rules.plan.faults[index].fault = fault;
     }
 
     /// Runs the checks that depend on what has happened later. Call it when the run is over.
@@ -199,7 +224,9 @@ impl Checks {
         self.deadlines_at = now + DEADLINE_INTERVAL;
         let facts = Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles };
         self.progress.check_lasting_faults(facts, &self.quorums)?;
+        progress::check_deposed(facts)?;
         self.clients.check_deadlines(facts)?;
+        self.chores.check(facts)?;
         housekeeping::check_reaped(facts)
     }
 
@@ -223,8 +250,15 @@ impl Checks {
         self.commit(now, member, at.zxid)
     }
 
-    fn on_disk(&mut self, member: NodeId, disk: OnDisk) -> Result<(), String> {
+    fn on_disk(&mut self, now: Micros, member: NodeId, disk: OnDisk) -> Result<(), String> {
+        housekeeping::check_snapshots(member, disk, &self.rules)?;
+        self.chores.on_disk(
+            member,
+            disk,
+            Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles },
+        );
         self.promises.on_disk(member, disk)?;
+        self.promises.check_kept(member, &self.history, &self.rules)?;
         self.quorums.on_disk(member, disk, &self.history)
     }
 

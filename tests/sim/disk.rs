@@ -6,7 +6,9 @@
 //! Invariant: an operation completes even if its future is dropped. A write to a log segment also outlives its process, as
 //! one through io_uring does. Only a power failure cancels it.
 
-use std::cell::RefCell;
+mod calls;
+
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
@@ -17,11 +19,12 @@ use std::time::Duration;
 
 use storage::MemDisk;
 use storage::disk::{Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, Wait};
-use storage::mem::{MemFile, block_on};
+use storage::mem::{Call, MemFile, block_on};
 use storage::scrub::ScrubTarget;
 use support::random::Random;
 
 use crate::schedule::{Micros, SECOND};
+pub use calls::{Calls, FileKind};
 
 /// The normal latency of an operation that makes data durable, in microseconds: the minimum and the random spread.
 const SYNC_US: (Micros, Micros) = (60, 240);
@@ -38,6 +41,8 @@ const ORPHAN_MAX: Micros = SECOND;
 pub struct SimDisk {
     mem: MemDisk,
     queue: Rc<RefCell<Queue>>,
+    /// The calls of which the next one fails.
+    failing: Rc<Cell<Option<Calls>>>,
 }
 
 struct Queue {
@@ -81,7 +86,7 @@ impl SimDisk {
             begun: Vec::new(),
             waiter: None,
         };
-        Self { mem, queue: Rc::new(RefCell::new(queue)) }
+        Self { mem, queue: Rc::new(RefCell::new(queue)), failing: Rc::default() }
     }
 
     /// Returns the underlying in-memory disk, for inspecting files and injecting faults.
@@ -92,6 +97,11 @@ impl SimDisk {
     /// Multiplies the latency of future operations by `times`.
     pub fn set_slowness(&self, times: u64) {
         self.queue.borrow_mut().slowness = times;
+    }
+
+    /// Makes the next one of these calls fail, or none.
+    pub fn set_failing(&self, calls: Option<Calls>) {
+        self.failing.set(calls);
     }
 
     /// Returns the number of operations that have started.
@@ -173,6 +183,20 @@ impl SimDisk {
         }
     }
 
+    /// Wraps the `effect` of a call, so that it fails if a fault is aimed at it.
+    fn exposed<T, F: FnOnce(&MemDisk) -> T>(
+        &self,
+        call: Call,
+        file: FileKind,
+        effect: F,
+    ) -> impl FnOnce(&MemDisk) -> T + use<T, F> {
+        let failing = Rc::clone(&self.failing);
+        move |mem| {
+            failing.set(failing.get().and_then(|calls| calls.on_call(call, file, mem)));
+            effect(mem)
+        }
+    }
+
     fn is_early(&self) -> bool {
         self.queue.borrow_mut().random.chance(50)
     }
@@ -246,20 +270,21 @@ impl Disk for SimDisk {
     }
 
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<SimFile> {
-        let is_segment = path.file_stem().is_some_and(|stem| stem == "segment");
+        let kind = FileKind::of(path);
         let path = path.to_owned();
-        let file = self.at_any_time(move |mem| block_on(mem.open(&path, open, strategy))).await?;
-        Ok(SimFile { disk: self.clone(), file: Rc::new(file), is_segment })
+        let effect = self.exposed(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
+        let file = self.at_any_time(effect).await?;
+        Ok(SimFile { disk: self.clone(), file: Rc::new(file), kind })
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (from, to) = (from.to_owned(), to.to_owned());
-        self.at_any_time(move |mem| block_on(mem.rename(&from, &to))).await
+        self.at_any_time(self.exposed(Call::Rename, FileKind::Other, move |mem| block_on(mem.rename(&from, &to)))).await
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        self.at_any_time(move |mem| block_on(mem.remove(&path))).await
+        self.at_any_time(self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)))).await
     }
 
     async fn remove_dir(&self, dir: &Path) -> io::Result<()> {
@@ -269,7 +294,8 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        self.at_end(SYNC_US, move |mem| block_on(mem.sync_dir(&dir))).await
+        self.at_end(SYNC_US, self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir))))
+            .await
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {
@@ -311,7 +337,7 @@ impl Disk for SimDisk {
 pub struct SimFile {
     disk: SimDisk,
     file: Rc<MemFile>,
-    is_segment: bool,
+    kind: FileKind,
 }
 
 impl SimFile {
@@ -319,17 +345,20 @@ impl SimFile {
     async fn write_once(&self, buffer: Vec<u8>, len: usize, offset: u64, is_durable: bool) -> io::Result<()> {
         let written = Rc::new(RefCell::new(Ok(())));
         let (file, result) = (Rc::clone(&self.file), Rc::clone(&written));
-        let write = move || *result.borrow_mut() = block_on(file.write(buffer, len, offset));
+        let effect = self.disk.exposed(Call::Write, self.kind, move |_| block_on(file.write(buffer, len, offset)));
+        let mem = self.disk.mem.clone();
+        let write = move || *result.borrow_mut() = effect(&mem);
         let mut segment_write: Option<Box<dyn FnOnce()>> = None;
-        if self.is_segment && !self.disk.is_early() {
+        if self.kind == FileKind::Segment && !self.disk.is_early() {
             segment_write = Some(Box::new(write));
         } else {
             write();
         }
         let file = Rc::clone(&self.file);
-        let end = move |_: &MemDisk| {
+        let sync = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
+        let end = move |mem: &MemDisk| {
             written.replace(Ok(()))?;
-            if is_durable { block_on(file.sync()) } else { Ok(()) }
+            if is_durable { sync(mem) } else { Ok(()) }
         };
         self.disk.submit(if is_durable { SYNC_US } else { OTHER_US }, segment_write, end).await
     }
@@ -352,12 +381,12 @@ impl DiskFile for SimFile {
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        self.disk.at_any_time(move |_| block_on(file.allocate(len))).await
+        self.disk.at_any_time(self.disk.exposed(Call::Allocate, self.kind, move |_| block_on(file.allocate(len)))).await
     }
 
     async fn sync(&self) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        self.disk.at_end(SYNC_US, move |_| block_on(file.sync())).await
+        self.disk.at_end(SYNC_US, self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()))).await
     }
 
     async fn close(self) -> io::Result<()> {
@@ -380,7 +409,7 @@ mod tests {
         let file =
             block_on(disk.mem.open(&Path::new("/log").join(name), OpenMode::Fresh, Strategy::default())).unwrap();
         block_on(file.allocate(BLOCK as u64)).unwrap();
-        (disk.clone(), SimFile { disk, file: Rc::new(file), is_segment: name.starts_with("segment") })
+        (disk.clone(), SimFile { disk, file: Rc::new(file), kind: FileKind::of(name.as_ref()) })
     }
 
     #[test]

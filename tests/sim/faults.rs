@@ -13,17 +13,20 @@ mod elections;
 mod failovers;
 mod isolation;
 pub mod lasting;
+pub mod leader;
 mod rolling;
 pub mod timeline;
 mod wipes;
 
 use std::fmt;
 
+use crate::disk::Calls;
 use crate::network::{NodeId, NodeSet, contains};
 use crate::schedule::{MILLI, Micros};
 
 use damage::Damage;
 pub use draw::{PlanLimits, some_of};
+use leader::LeaderFault;
 
 /// The mix of faults in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,6 +153,13 @@ pub enum Fault {
         /// The exact point of the crash.
         when: CrashPoint,
     },
+    /// A fault of the member that leads at its beginning, or else of the last server.
+    OnLeader {
+        /// The number of servers.
+        servers: usize,
+        /// What happens to it.
+        fault: LeaderFault,
+    },
     /// A process is paused while its connections stay open (SIGSTOP).
     Pause {
         /// The node.
@@ -259,6 +269,13 @@ pub enum Fault {
         /// The number of writes that succeed first.
         skip: usize,
     },
+    /// The next call of one kind on one kind of file fails. The log has so many calls that other faults rarely hit these.
+    FailingCall {
+        /// The node.
+        node: NodeId,
+        /// The calls of which the next one fails.
+        calls: Calls,
+    },
     /// A node's disk is full.
     FullDisk {
         /// The node.
@@ -284,7 +301,10 @@ impl Fault {
     /// Returns the nodes whose disks the fault makes fail.
     pub fn failing_disks(&self) -> NodeSet {
         match self {
-            Self::FailingSync { node, .. } | Self::FailingWrite { node, .. } | Self::FullDisk { node } => 1 << node,
+            Self::FailingSync { node, .. }
+            | Self::FailingWrite { node, .. }
+            | Self::FailingCall { node, .. }
+            | Self::FullDisk { node } => 1 << node,
             _ => 0,
         }
     }
@@ -327,6 +347,7 @@ impl fmt::Display for Fault {
                     }
                 }
             }
+            Self::OnLeader { fault, .. } => write!(f, "the leader: {fault:?}"),
             Self::Pause { node } => write!(f, "n{node}: paused"),
             Self::Stall { node, role } => write!(f, "n{node}: the {role} thread is stalled"),
             Self::Stop { node } => write!(f, "n{node}: SIGTERM"),
@@ -344,6 +365,7 @@ impl fmt::Display for Fault {
             Self::SlowDisk { node, times } => write!(f, "n{node}: disk {times} times slower"),
             Self::FailingSync { node, skip } => write!(f, "n{node}: a sync fails after {skip} successful ones"),
             Self::FailingWrite { node, skip } => write!(f, "n{node}: a write fails after {skip} successful ones"),
+            Self::FailingCall { node, calls } => write!(f, "n{node}: the next one of {calls:?} fails"),
             Self::FullDisk { node } => write!(f, "n{node}: disk full"),
             Self::WallJump { node, by_ms } => write!(f, "n{node}: wall clock jumps by {by_ms} ms"),
             Self::Drift { node, ppm } => write!(f, "n{node}: clock drifts by {ppm} ppm"),

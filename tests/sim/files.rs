@@ -1,7 +1,10 @@
 //! Reads a server's files as `storage/DESIGN.md` describes them, to tell what a power failure would leave.
 //!
-//! It shares no code with the server. It reads only the end of the log, and only the footer of a snapshot.
+//! It shares no code with the server. It reads only the end of the log, and each snapshot once. [`integrity`] looks for damage.
 
+pub mod integrity;
+
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -46,6 +49,10 @@ pub struct OnDisk {
     pub registered: Stored,
     /// The version of the durable member list, or 0.
     pub members_version: Zxid,
+    /// The newest durable snapshot.
+    pub snapshot: Zxid,
+    /// A snapshot whose name is durable, but whose contents are not intact.
+    pub broken_snapshot: Option<Zxid>,
 }
 
 /// Reads the files of one server again and again.
@@ -54,29 +61,51 @@ pub struct FileReader {
     register: PathBuf,
     /// How far a segment has been read: its salt and index, the offset, and the last zxid before that.
     cursor: Option<((u64, u64), usize, Zxid)>,
+    /// The paths of the snapshots that were found intact.
+    verified: BTreeSet<String>,
 }
 
 impl FileReader {
     /// Creates a reader for the server with this `dataDir`.
     pub fn new(data_dir: &Path) -> FileReader {
         let base = format!("{}/version-2/ringkeeper/", data_dir.display());
-        FileReader { register: PathBuf::from(format!("{base}epochs")), base, cursor: None }
+        FileReader { register: PathBuf::from(format!("{base}epochs")), base, cursor: None, verified: BTreeSet::new() }
+    }
+
+    /// Makes the next reading start at the beginning of the segment, because recovery may replace its last batch.
+    pub fn rewind(&mut self) {
+        self.cursor = None;
     }
 
     /// Returns the state of `disk`.
     pub fn read(&mut self, disk: &MemDisk) -> OnDisk {
         let mut epochs = Epochs::default();
         let mut members_version = 0;
+        let mut broken_snapshot = None;
         disk.visit_durable(|path, bytes| match self.name_of(path) {
             "epochs" => epochs = read_epochs(bytes).unwrap_or_default(),
             "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
-            _ => {}
+            name => broken_snapshot = broken_snapshot.or(self.verify_once(name, bytes)),
         });
-        let durable = Stored { epochs, last: self.last_durable(disk, epochs.generation) };
+        let (snapshot, last) = self.last_durable(disk, epochs.generation);
+        let durable = Stored { epochs, last };
         let written = disk.bytes(&self.register).and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
         let is_same_state = written.generation == epochs.generation;
-        let last = if is_same_state { durable.last } else { self.last_durable(disk, written.generation) };
-        OnDisk { durable, registered: Stored { epochs: written, last }, members_version }
+        let last = if is_same_state { durable.last } else { self.last_durable(disk, written.generation).1 };
+        OnDisk { durable, registered: Stored { epochs: written, last }, members_version, snapshot, broken_snapshot }
+    }
+
+    /// Returns the zxid of the file at `path` within the server's directory, if it is a snapshot that is not intact.
+    fn verify_once(&mut self, path: &str, bytes: &[u8]) -> Option<Zxid> {
+        let (_, name) = path.rsplit_once('/')?;
+        if !integrity::is_snapshot(name) || self.verified.contains(path) {
+            return None;
+        }
+        if integrity::intact_snapshot(name, bytes).is_none() {
+            return zxid_in_name(name);
+        }
+        self.verified.insert(path.to_owned());
+        None
     }
 
     /// Returns the path of a file within the server's directory, or "" for any other file.
@@ -84,20 +113,23 @@ impl FileReader {
         path.to_str().and_then(|path| path.strip_prefix(&self.base)).unwrap_or_default()
     }
 
-    /// Returns the last zxid that a generation's durable files yield: a snapshot, and the log if it begins early enough.
-    fn last_durable(&mut self, disk: &MemDisk, generation: u64) -> Zxid {
-        let is_of_generation = |dir: &str| match dir.strip_prefix("history-") {
+    /// Returns the name of a file, if it is in a directory of this generation.
+    fn name_in<'p>(&self, path: &'p Path, generation: u64) -> Option<&'p str> {
+        let (dir, name) = self.name_of(path).split_once('/')?;
+        let is_of_generation = match dir.strip_prefix("history-") {
             Some(number) => number.parse() == Ok(generation),
             None => generation == 0 && matches!(dir, "log" | "snapshots"),
         };
+        is_of_generation.then_some(name)
+    }
+
+    /// Returns the zxid of a generation's newest durable snapshot, and the last one that its log adds if that begins early enough.
+    fn last_durable(&mut self, disk: &MemDisk, generation: u64) -> (Zxid, Zxid) {
         let mut snapshot = 0;
         let mut log_begins = Zxid::MAX;
         let mut newest = None;
         disk.visit_durable(|path, bytes| {
-            let Some((dir, name)) = self.name_of(path).split_once('/') else { return };
-            if !is_of_generation(dir) {
-                return;
-            }
+            let Some(name) = self.name_in(path, generation) else { return };
             if let Some(zxid) = complete_snapshot(name, bytes) {
                 snapshot = snapshot.max(zxid);
             } else if let Some(segment) = Segment::open(bytes).filter(|_| name.starts_with("segment.")) {
@@ -113,7 +145,7 @@ impl FileReader {
                 }
             });
         }
-        last
+        (snapshot, last)
     }
 
     fn last_in(&mut self, segment: Segment<'_>) -> Zxid {
@@ -180,8 +212,12 @@ fn read_members_version(file: &[u8]) -> Option<Zxid> {
     Zxid::from_str_radix(version.trim(), 16).ok()
 }
 
+fn zxid_in_name(snapshot: &str) -> Option<Zxid> {
+    Zxid::from_str_radix(snapshot.strip_prefix("snapshot.")?, 16).ok()
+}
+
 fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
-    let zxid = Zxid::from_str_radix(name.strip_prefix("snapshot.")?, 16).ok()?;
+    let zxid = zxid_in_name(name)?;
     bytes.last_chunk::<SNAPSHOT_FOOTER_LEN>()?.starts_with(b"ringfoot").then_some(zxid)
 }
 

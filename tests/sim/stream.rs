@@ -317,6 +317,19 @@ impl Streams {
         }
     }
 
+    /// Lets the data arrive that has waited for room at `node`. Its kernel announces that room, so no retransmission is needed.
+    pub fn open_windows(&mut self, node: NodeId) {
+        self.host_mut(node).held_len = 0;
+        for &conn in &self.live {
+            let Conn { ends, flows, .. } = &mut self.conns[conn.0 as usize];
+            for side in [Side::Dialer, Side::Acceptor] {
+                if ends[side.other() as usize].node == node && flows[side as usize].resume() {
+                    self.outcome.later.push((0, StreamEvent::Pump(conn, side)));
+                }
+            }
+        }
+    }
+
     /// Handles a scheduled event.
     pub fn on_event(&mut self, network: &mut Network, now: Micros, event: StreamEvent) {
         match event {

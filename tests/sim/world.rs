@@ -53,6 +53,11 @@ pub trait Node: Sized {
     /// may be paused, so it must act only on a later event. A new process is told of the faults that have begun.
     fn on_fault(&mut self, _fault: &Fault, _begins: bool, _context: &mut Context<'_, Self>) {}
 
+    /// Returns whether the node acts as a leader, so that faults can be aimed at it.
+    fn leads(&self) -> bool {
+        false
+    }
+
     /// Returns whether the checker gets this node's [`Traffic`].
     fn is_observed(&self) -> bool {
         false
@@ -129,6 +134,9 @@ pub trait Checker<N: Node> {
 
     /// Called when a node crashes. `how` determines what it loses besides its memory.
     fn on_crash(&mut self, _at: Micros, _node: NodeId, _how: Crash) {}
+
+    /// Called when the planned fault with this index has found its target, and has become `fault`.
+    fn on_aimed(&mut self, _index: usize, _fault: Fault) {}
 
     /// Returns whether the run has reached its goal. Called only after the last fault has ended.
     fn is_done(&self) -> bool;
@@ -217,6 +225,7 @@ enum CheckerInput<N: Node> {
     Report(N::Report),
     Traffic(StreamId, Traffic),
     Crash(Crash),
+    Aimed(usize, Fault),
 }
 
 impl<N: Node> World<N> {
@@ -296,6 +305,7 @@ impl<N: Node> World<N> {
                 CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
                 CheckerInput::Traffic(conn, traffic) => checker.on_traffic(self.schedule.now(), node, conn, traffic)?,
                 CheckerInput::Crash(how) => checker.on_crash(self.schedule.now(), node, how),
+                CheckerInput::Aimed(index, fault) => checker.on_aimed(index, fault),
             }
         }
         Ok(())

@@ -25,9 +25,6 @@ use super::{MemberStore, YIELD_PAUSE};
 /// The maximum number of log positions that are cached for learners between reads.
 const CURSORS_MAX: usize = 8;
 
-/// A log suffix of up to this many bytes is always sent as a log, whatever the size of the snapshot.
-const LONG_MIN_BYTES: u64 = 4 << 20;
-
 /// A snapshot is sent if the log suffix is larger than the snapshot's size divided by this. It matches ZooKeeper's
 /// `snapshotSizeFactor` of 0.33.
 const SNAPSHOT_SIZE_DIVISOR: u64 = 3;
@@ -158,7 +155,7 @@ where
     async fn is_long(&self, log: &Log<D>, zxid: Zxid) -> Result<bool, ReadError> {
         let Ok(snapshots) = self.snapshots().await else { return Ok(false) };
         let Some((_, snapshot_len)) = snapshots.first() else { return Ok(false) };
-        let limit = LONG_MIN_BYTES.max(snapshot_len / SNAPSHOT_SIZE_DIVISOR);
+        let limit = self.options.short_log_bytes.max(snapshot_len / SNAPSHOT_SIZE_DIVISOR);
         let mut cursor = log.read_after_async(zxid.to_u64()).await?;
         let mut len = 0;
         while len <= limit {

@@ -32,7 +32,14 @@ fn paths(is_one_disk: bool) -> DataPaths {
 fn recipe(segment_len: u64) -> StoreOptions {
     let options = LogOptions { record_len_max: 12 << 10, ..LogOptions::new("", 7) };
     let log = options.with_segment_len(segment_len);
-    StoreOptions { log, tree: TreeOptions::default(), seed: 7, threads: LoadThreads::One, part_max_bytes: 1 << 20 }
+    StoreOptions {
+        log,
+        tree: TreeOptions::default(),
+        seed: 7,
+        threads: LoadThreads::One,
+        part_max_bytes: 1 << 20,
+        short_log_bytes: 4 << 20,
+    }
 }
 
 /// Returns a disk with the directories that a server creates when it takes its locks.

@@ -16,7 +16,7 @@ use zab::config::EnsembleConfig;
 use super::data_paths::DataPaths;
 use super::read_ahead::LoadThreads;
 use super::{load, replay};
-use crate::host::READ_MAX_BYTES;
+use crate::host::{READ_MAX_BYTES, SHORT_LOG_BYTES};
 
 /// How long recovery took, and how many transactions it replayed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +44,8 @@ pub struct StoreOptions {
     pub threads: LoadThreads,
     /// The most log bytes that one read returns for a member that is catching up.
     pub part_max_bytes: usize,
+    /// A log suffix of up to this many bytes is always sent as a log, whatever the size of the snapshot.
+    pub short_log_bytes: u64,
 }
 
 impl StoreOptions {
@@ -56,6 +58,7 @@ impl StoreOptions {
             seed: random::bits(),
             threads: LoadThreads::Two,
             part_max_bytes: READ_MAX_BYTES,
+            short_log_bytes: SHORT_LOG_BYTES,
         }
     }
 

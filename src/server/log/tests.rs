@@ -34,6 +34,7 @@ impl Role {
             seed: 7,
             threads: LoadThreads::Two,
             part_max_bytes: 1 << 20,
+            short_log_bytes: 4 << 20,
         };
         let opened = MemberStore::open(OsDisk::new(), paths, recipe).await;
         let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));

@@ -1,5 +1,6 @@
 //! Checks everything that clients send and receive, from the bytes on their connections.
 //!
+//! - [`admission`] checks which clients are turned away.
 //! - [`handshake`] checks which sessions are granted, and [`connection`] follows each one that is.
 //! - [`replies`] compares each reply with the model's, and [`writes`] each transaction with the request that has caused it.
 //! - [`watcher`] predicts the events of a connection, and [`restoration`] those of setWatches.
@@ -7,6 +8,7 @@
 //!
 //! Invariant: only a session's latest connection is followed. A client reads nothing more from the earlier ones.
 
+pub mod admission;
 pub mod closures;
 pub mod connection;
 pub mod expiry;
@@ -20,7 +22,8 @@ use std::collections::BTreeMap;
 
 use super::Facts;
 use super::event::{Change, ProxyEvent, Txn};
-use super::history::{Entry, History};
+use super::history::Entry;
+use super::rules::Rules;
 use crate::model::Session;
 use crate::model::wire::decode::decode_handshake;
 use crate::model::wire::next_frame;
@@ -28,7 +31,8 @@ use crate::network::NodeId;
 use crate::schedule::Micros;
 use crate::stream::StreamId;
 use crate::world::Traffic;
-use closures::Closures;
+use admission::Admissions;
+use closures::Summary;
 use connection::Connection;
 use expiry::Lifetime;
 use handshake::Attempt;
@@ -39,7 +43,9 @@ use writes::RequestLog;
 pub struct Clients {
     streams: BTreeMap<StreamId, Stream>,
     sessions: BTreeMap<Session, SessionRecord>,
-    closures: Closures,
+    admissions: Admissions,
+    /// The connections that had a session, and have ended.
+    ended: Vec<Summary>,
 }
 
 /// The ends of a connection.
@@ -60,10 +66,12 @@ pub struct Route {
 pub struct SessionRecord {
     /// The password, once a client has received it.
     password: Option<[u8; 16]>,
+    /// The server that has opened it, unless a proxy has hidden that.
+    home: Option<NodeId>,
     /// Its latest connection.
     conn: Option<StreamId>,
-    /// The number of attempts to resume it whose outcome the client has not learned.
-    open_attempts: usize,
+    /// The attempts to resume it whose outcome the client has not learned, oldest first.
+    open_attempts: Vec<Attempt>,
     lifetime: Lifetime,
     requests: RequestLog,
 }
@@ -99,7 +107,11 @@ impl Clients {
             let server = (node < facts.rules.servers).then_some(node);
             let route = Route { conn, client, server, dialed_at: facts.now };
             self.streams.insert(conn, Stream { route, sent: Vec::new(), received: Vec::new(), phase: Phase::Dialing });
+            self.admissions.on_dialed(route);
             return Ok(());
+        }
+        if matches!(traffic, Traffic::Left | Traffic::Lost) {
+            self.admissions.on_ended(conn, facts.now);
         }
         let Some(mut stream) = self.streams.remove(&conn) else { return Ok(()) };
         let context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
@@ -122,7 +134,7 @@ impl Clients {
                 }
             }
             Traffic::Left | Traffic::Lost => {
-                self.end(stream, matches!(traffic, Traffic::Lost).then_some(facts.now));
+                self.end(stream, matches!(traffic, Traffic::Lost).then_some(facts.now), facts.rules);
                 return Ok(());
             }
             Traffic::Dialed(_) => unreachable!("a connection is dialed once"),
@@ -131,18 +143,27 @@ impl Clients {
         Ok(())
     }
 
-    /// Handles what a proxy does for a connection.
-    pub fn on_proxy_event(&mut self, conn: StreamId, event: ProxyEvent, history: &History) {
-        if let Some(Stream { phase: Phase::Served(connection), .. }) = self.streams.get_mut(&conn) {
-            connection.watcher_mut().on_proxy_event(event, history);
-        }
+    /// Handles what `proxy` does for a connection.
+    ///
+    /// # Errors
+    /// If it must not do that.
+    pub fn on_proxy_event(
+        &mut self,
+        proxy: NodeId,
+        conn: StreamId,
+        event: ProxyEvent,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
+        let Some(Stream { phase: Phase::Served(connection), .. }) = self.streams.get_mut(&conn) else { return Ok(()) };
+        let timeout = self.sessions[&connection.session()].lifetime.granted_timeout();
+        connection.on_proxy_event(proxy, event, timeout, facts)
     }
 
     /// Forgets the connections of a client that has crashed.
-    pub fn on_crash(&mut self, client: NodeId) {
+    pub fn on_crash(&mut self, client: NodeId, rules: &Rules) {
         let streams: Vec<_> = self.streams.extract_if(.., |_, stream| stream.route.client == client).collect();
         for (_, stream) in streams {
-            self.end(stream, None);
+            self.end(stream, None, rules);
         }
     }
 
@@ -179,7 +200,8 @@ impl Clients {
             let record = &self.sessions[session];
             // A session that no client knows may be a proxy's own.
             if record.password.is_some() || !facts.rules.has_proxies {
-                record.lifetime.check_overdue(*session, healthy_since, facts)?;
+                let checked = record.lifetime.check_overdue(healthy_since, facts);
+                checked.map_err(|problem| format!("expiry: session {session:#x} {problem}"))?;
             }
         }
         Ok(())
@@ -194,14 +216,16 @@ impl Clients {
             return Ok(());
         }
         writes::check_all(&self.sessions, facts)?;
-        self.closures.check(&self.sessions, facts)
+        self.admissions.check(&self.ended, &self.sessions, facts)?;
+        closures::check(&self.ended, &self.sessions, facts)
     }
 
     /// Forgets all sessions, because a new ensemble has replaced theirs.
     pub fn forget_sessions(&mut self) {
         self.streams.retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
         self.sessions.clear();
-        self.closures = Closures::default();
+        self.admissions.forget_handshakes();
+        self.ended.clear();
     }
 
     fn on_sent(&mut self, stream: &mut Stream, frame: &[u8], facts: Facts<'_>) -> Result<(), String> {
@@ -212,7 +236,7 @@ impl Clients {
                     self.sessions.get_mut(&handshake.session).filter(|it| it.password == Some(handshake.password));
                 let earlier = record.and_then(|record| record.on_resume(stream.route, &handshake, facts));
                 if let Some(earlier) = earlier.and_then(|conn| self.streams.remove(&conn)) {
-                    self.end(earlier, None);
+                    self.end(earlier, None, facts.rules);
                 }
                 stream.phase = Phase::Handshake(Attempt::new(handshake, facts));
                 Ok(())
@@ -234,6 +258,9 @@ impl Clients {
         match &mut stream.phase {
             Phase::Handshake(attempt) => {
                 let connection = attempt.conclude(frame, stream.route, &mut self.sessions, facts)?;
+                if attempt.handshake.session == 0 {
+                    self.admissions.on_opened(stream.route, facts.now);
+                }
                 stream.phase = connection.map_or(Phase::Refused, |connection| Phase::Served(Box::new(connection)));
                 Ok(())
             }
@@ -248,13 +275,13 @@ impl Clients {
     }
 
     /// Ends a connection. `lost_at` is set if the client has not ended it itself.
-    fn end(&mut self, stream: Stream, lost_at: Option<Micros>) {
+    fn end(&mut self, stream: Stream, lost_at: Option<Micros>, rules: &Rules) {
         match (stream.phase, lost_at) {
             (Phase::Served(connection), _) => {
-                let is_contested = self.sessions[&connection.session()].open_attempts > 0;
-                self.closures.add(connection.summary(lost_at.filter(|_| !is_contested)));
+                let record = &self.sessions[&connection.session()];
+                self.ended.push(connection.summary(lost_at, record, rules));
             }
-            (Phase::Handshake(attempt), Some(at)) => self.closures.add_unanswered(stream.route, attempt.handshake, at),
+            (Phase::Handshake(attempt), Some(at)) => self.admissions.on_unanswered(stream.route, attempt.handshake, at),
             _ => {}
         }
     }

@@ -32,6 +32,8 @@ pub enum CheckEvent {
         /// Whether clients can see it. A member that is catching up may apply transactions that are never committed.
         is_committed: bool,
     },
+    /// A learner that does not serve yet has been told that this transaction of its leader's epoch is committed.
+    CatchesUp(Zxid),
     /// A member has loaded a tree, at its start or to replace another.
     Loaded(Position),
     /// Everything in a member's tree.
@@ -79,12 +81,16 @@ pub enum CheckEvent {
     Recovered(Stored),
     /// A member has found at its start that its data is damaged.
     FoundDamage,
+    /// Whether a server's files need this work.
+    Needs(Chore, bool),
     /// A member starts with a new, empty directory.
     Wiped,
     /// A server or a proxy starts to connect.
     Dialed,
     /// A server or a proxy has logged this many lines.
     Logged(u32),
+    /// A server or a proxy has logged this error.
+    LoggedError(String),
     /// A proxy acts for the client on this connection.
     Proxied(StreamId, ProxyEvent),
 }
@@ -124,11 +130,24 @@ pub struct Adoption {
     pub members: Rc<MemberList>,
 }
 
+/// Work that a server does on its files by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Chore {
+    /// The scrubber replaces damaged files that a restart would read.
+    Repair,
+    /// It removes old snapshots, and the state that a leader's snapshot has replaced.
+    Purge,
+    /// It writes a snapshot.
+    Snapshot,
+}
+
 /// What a proxy does for a client.
 #[derive(Clone, Copy, Debug, Hash)]
 pub enum ProxyEvent {
     /// It passes an auth packet to this server, and has not done so before.
     AuthForwarded(NodeId),
+    /// It resumes the session on this server, after another one has served it.
+    Moves(NodeId),
     /// It sends a plain setWatches, which asks for the changes after this zxid.
     GapBegins(Zxid),
     /// The member has answered that setWatches at this zxid.
@@ -142,6 +161,8 @@ pub struct Txn {
     pub stamp: Stamp,
     /// What it does.
     pub change: Change,
+    /// Whether it is the refusal of a write from a connection that the session has left.
+    pub is_late_write: bool,
     /// The digest of its encoding.
     pub payload: u64,
     /// The digest that the leader predicts for the tree. A failed write has none.

@@ -1,20 +1,107 @@
-//! Checks what servers do by themselves: they delete containers and TTL znodes when these are due, and repair damaged files.
+//! Checks what servers do by themselves: they delete containers and TTL znodes when these are due, write intact snapshots, and repair
+//! damaged files.
 
+use std::collections::BTreeMap;
+
+use super::event::Chore;
 use super::roles::Role;
 use super::rules::Rules;
 use super::{Facts, ms};
 use crate::faults::Fault;
 use crate::faults::damage::Damage;
+use crate::files::OnDisk;
 use crate::model::Zxid;
 use crate::model::request::Mode;
 use crate::model::state::Znode;
-use crate::network::NodeId;
+use crate::network::{NodeId, contains};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The time that the leader may need to delete all znodes that one sweep finds, and to commit that.
 const REAP_TIME: Micros = SECOND;
+/// The time that a server may need to write a snapshot, or to remove files.
+const FILE_TIME: Micros = SECOND;
+/// A snapshot waits until the log has half the size of the tree. A transaction has more than half this many bytes.
+const TREE_BYTES_PER_TRANSACTION: u64 = 64;
+/// The transactions after a snapshot are counted at every zxid that is a multiple of this.
+const COUNT_INTERVAL: Zxid = 32;
 /// The time in which the scrubber reads all files of a run and repairs one, apart from its pauses.
 pub const SCRUB_TIME: Micros = 4 * SECOND;
+
+/// The work that running servers have yet to do on their files.
+#[derive(Debug, Default)]
+pub struct Chores {
+    /// Each piece of work, with the time since when it is due.
+    due: BTreeMap<(NodeId, Chore), Micros>,
+    /// The largest size that the tree has had.
+    tree_bytes_max: u64,
+}
+
+impl Chores {
+    /// Records whether a server's files need some work.
+    pub fn set(&mut self, member: NodeId, chore: Chore, is_needed: bool, now: Micros, rules: &Rules) {
+        // Work that has failed is repeated only after a pause that outlasts a run, or after the next snapshot.
+        let may_have_to_wait = rules.may_fill_disk || contains(rules.plan.failed_disks(now), member);
+        if is_needed && !may_have_to_wait {
+            self.due.entry((member, chore)).or_insert(now);
+        } else {
+            self.due.remove(&(member, chore));
+        }
+    }
+
+    /// Records a server's new snapshot, or the growth of its log.
+    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, Facts { now, rules, history, .. }: Facts<'_>) {
+        let tree_bytes = history.entry(history.last()).state.memory().bytes;
+        self.tree_bytes_max = self.tree_bytes_max.max(tree_bytes);
+        let most =
+            2 * rules.snap_count.min(u32::MAX as usize) + (self.tree_bytes_max / TREE_BYTES_PER_TRANSACTION) as usize;
+        let counts =
+            self.due.contains_key(&(member, Chore::Snapshot)) || disk.durable.last.is_multiple_of(COUNT_INTERVAL);
+        let is_due =
+            counts && !rules.is_scripted && history.between(disk.snapshot, disk.durable.last).nth(most).is_some();
+        self.set(member, Chore::Snapshot, is_due, now, rules);
+    }
+
+    /// Forgets the work of a server that has stopped.
+    pub fn on_crash(&mut self, member: NodeId) {
+        self.due.retain(|(other, _), _| *other != member);
+    }
+
+    /// Returns whether a repair is outstanding.
+    pub fn has_repair(&self) -> bool {
+        self.due.keys().any(|(_, chore)| *chore == Chore::Repair)
+    }
+
+    /// Checks that no work is overdue.
+    ///
+    /// # Errors
+    /// If some is.
+    pub fn check(&self, facts: Facts<'_>) -> Result<(), String> {
+        let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
+        let failed_disks = facts.rules.plan.failed_disks(facts.now);
+        for ((member, chore), since) in self.due.iter().filter(|((member, _), _)| !contains(failed_disks, *member)) {
+            let (check, patience) = match chore {
+                Chore::Repair => ("scrubbing", SCRUB_TIME + 2 * facts.rules.timing.scrub_pause.unwrap_or(0)),
+                Chore::Purge | Chore::Snapshot => ("housekeeping", FILE_TIME),
+            };
+            if facts.now > healthy_since.max(*since) + patience {
+                return Err(format!("{check}: the files of n{member} have needed {chore:?} since {}", ms(*since)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a server gives only an intact snapshot its final name.
+///
+/// # Errors
+/// If one is not intact, although nothing has damaged it.
+pub fn check_snapshots(member: NodeId, disk: OnDisk, rules: &Rules) -> Result<(), String> {
+    let damages = |fault: &Fault| matches!(fault, Fault::Damage { node, .. } if *node == member);
+    match disk.broken_snapshot.filter(|_| !rules.is_scripted && !rules.plan.has(damages)) {
+        Some(zxid) => Err(format!("durability: n{member} has published the snapshot {zxid:#x}, which is not intact")),
+        None => Ok(()),
+    }
+}
 
 /// Checks that the leader may delete `znode` at the wall clock time `now_ms`.
 ///

@@ -21,7 +21,7 @@ pub const STEADY: Range<Micros> = BEGUN_BY + SETTLING_TIME..BEGUN_BY + SETTLING_
 /// Something that a process must not do too often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
-    /// It promises or begins an epoch.
+    /// It promises or begins a new epoch.
     Promise,
     /// It starts to connect.
     Connection,
@@ -97,12 +97,35 @@ impl Progress {
                 "progress: no leader has served a quorum since {since}, although n{candidate} can lead"
             ));
         };
-        match members().find(|member| contains(reached_by(leader, facts) & !serving, *member)) {
+        match members()
+            .find(|member| contains(reached_by(leader, facts) & with_data(facts, quorums) & !serving, *member))
+        {
             Some(member) => {
                 Err(format!("progress: n{member} can reach the leader n{leader}, but has not served steadily"))
             }
             None => Ok(()),
         }
+    }
+}
+
+/// Checks that no member keeps serving for long after its leader has been replaced, unless it cannot run.
+///
+/// # Errors
+/// If one does.
+pub fn check_deposed(Facts { now, rules, roles, .. }: Facts<'_>) -> Result<(), String> {
+    // The leader may take that long to notice, and then its learner.
+    let since = now.saturating_sub(2 * rules.timing.sync_limit + 4 * rules.latency_max);
+    let members = || 0..rules.servers;
+    let newest = members().filter_map(|member| roles.steady_epoch(member, since, now)).max();
+    let is_deposed = |member: &NodeId| {
+        let epoch = roles.steady_epoch(*member, since, now);
+        epoch.is_some() && epoch < newest && rules.plan.is_undisturbed(1 << member, since, now)
+    };
+    match members().find(is_deposed) {
+        Some(member) => {
+            Err(format!("progress: n{member} serves under a leader that was replaced before {}", ms(since)))
+        }
+        None => Ok(()),
     }
 }
 
@@ -129,5 +152,11 @@ fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     let rank = |member| (quorums.stored(member).epochs.current, quorums.stored(member).last);
     let not_ahead = (0..facts.rules.servers).filter(|other| rank(*other) <= rank(member));
     let not_ahead: NodeSet = not_ahead.fold(0, |set, other| set | 1 << other);
-    facts.rules.members.has_quorum(reached_by(member, facts) & not_ahead)
+    facts.rules.members.has_quorum(reached_by(member, facts) & not_ahead & with_data(facts, quorums))
+}
+
+/// Returns the members that have joined the ensemble. An empty one trusts only a quorum of others, which it may not reach.
+fn with_data(facts: Facts<'_>, quorums: &Quorums) -> NodeSet {
+    let has_data = |member: &NodeId| quorums.stored(*member).epochs.current > 0;
+    (0..facts.rules.servers).filter(has_data).fold(0, |set, member| set | 1 << member)
 }

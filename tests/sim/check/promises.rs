@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 
 use super::event::{Adoption, Promise};
 use super::history::{History, epoch_of};
+use super::rules::Rules;
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
-use crate::network::NodeId;
+use crate::network::{NodeId, contains};
 
 /// The promises of all members.
 #[derive(Debug, Default)]
@@ -77,12 +78,30 @@ impl Promises {
         if disk.durable.epochs.accepted < own.promised {
             return Err(format!("durability: n{member} has lost its promise of epoch {}", own.promised));
         }
+        if disk.durable.epochs.current < own.adopted {
+            return Err(format!("durability: n{member} has lost its adoption of epoch {}", own.adopted));
+        }
         match own.logged_members.take_if(|(zxid, _)| disk.durable.last >= *zxid) {
             Some((zxid, version)) if disk.members_version < version => Err(format!(
                 "durability: n{member} has logged the member list {zxid:#x} before it has stored {version:#x}"
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Checks that a member's disk still has what the member has acknowledged, and what was committed when it connected.
+    ///
+    /// # Errors
+    /// If it has not, although nothing has damaged it.
+    pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
+        let own = &self.members[&member];
+        let (kept, last) = (history.last_upto(own.kept), own.disk.durable.last.max(own.disk.registered.last));
+        if last < kept && !rules.is_scripted && !contains(rules.plan.damaged_disks(), member) {
+            return Err(format!(
+                "promises: the disk of n{member} is back at {last:#x}, but it has acknowledged {kept:#x}"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks a member that takes part in an election with the history up to `last`.

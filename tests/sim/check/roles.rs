@@ -78,12 +78,23 @@ impl Roles {
         learners.chain(self.leaders.range(epoch..).map(|(_, leader)| leader)).fold(0, |set, member| set | 1 << member)
     }
 
-    /// Returns whether a member has rejoined its leader or skipped an epoch, between the times `from` and `to`.
+    /// Returns whether a member has lost its leader, and then rejoined it or skipped an epoch, between the times `from` and `to`.
+    /// A handover leaves no request unanswered, so it may skip epochs.
     pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
-        let changes = self.of(member);
-        let terms =
-            changes.iter().filter(|(since, _)| *since < to).filter_map(|(since, role)| Some((*since, role.epoch()?)));
-        terms.clone().zip(terms.skip(1)).any(|((_, before), (since, after))| since > from && after != before + 1)
+        let mut served = None;
+        let mut has_lost_leader = false;
+        for (since, role) in self.of(member).iter().filter(|(since, _)| *since < to) {
+            let Some(epoch) = role.epoch() else {
+                has_lost_leader = true;
+                continue;
+            };
+            if has_lost_leader && *since > from && served.is_some_and(|served| epoch != served + 1) {
+                return true;
+            }
+            served = Some(epoch);
+            has_lost_leader = false;
+        }
+        false
     }
 
     /// Forgets the leaders, because a new ensemble uses the same epochs again.
@@ -127,6 +138,11 @@ impl Roles {
         self.of(member).last().map_or(0, |(since, _)| *since)
     }
 
+    /// Returns when any member last changed its role.
+    pub fn last_change(&self) -> Micros {
+        (0..self.changes.len()).map(|member| self.last_change_of(member)).max().unwrap_or(0)
+    }
+
     /// Returns when a member's process last ended.
     pub fn last_stop_of(&self, member: NodeId) -> Option<Micros> {
         self.of(member)[1..].iter().rfind(|(_, role)| *role == Role::Down).map(|(since, _)| *since)
@@ -165,10 +181,8 @@ impl Facts<'_> {
     /// Returns since when all members have served in their current roles, and no node has felt a fault. Returns `None` if one
     /// does not serve, if its disk may be full, or if it is overloaded.
     pub fn healthy_since(self) -> Option<Micros> {
-        let members = 0..self.rules.servers;
-        let do_all_serve = members.clone().all(|member| self.roles.current(member).epoch().is_some());
-        let changed_at = members.map(|member| self.roles.last_change_of(member)).max()?;
-        let since = changed_at.max(self.rules.plan.disturbed_until(NodeSet::MAX, self.now));
+        let do_all_serve = (0..self.rules.servers).all(|member| self.roles.current(member).epoch().is_some());
+        let since = self.roles.last_change().max(self.rules.plan.disturbed_until(NodeSet::MAX, self.now));
         (do_all_serve && !self.rules.may_fill_disk && !self.rules.is_overloaded).then_some(since)
     }
 }

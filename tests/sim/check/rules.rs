@@ -40,6 +40,8 @@ pub struct Rules {
     pub service: ServiceSettings,
     /// The intervals and timeouts of the servers.
     pub timing: Timing,
+    /// `snapCount`.
+    pub snap_count: usize,
 }
 
 /// The settings that clients can observe.
@@ -51,6 +53,8 @@ pub struct ServiceSettings {
     pub skips_acl: bool,
     /// `localSessionsEnabled`.
     pub has_local_sessions: bool,
+    /// `readonlymode.enabled`.
+    pub has_read_only_mode: bool,
     /// `ringkeeper.keeperExtensions`.
     pub offered: Dialect,
     /// `jute.maxbuffer`.
@@ -61,6 +65,8 @@ pub struct ServiceSettings {
     pub connections: Option<u64>,
     /// `ringkeeper.maxSessions`.
     pub sessions: Option<u64>,
+    /// `ringkeeper.watchMemoryMb`, in bytes.
+    pub watch_bytes: Option<usize>,
 }
 
 /// The settings that are times.
@@ -68,6 +74,8 @@ pub struct ServiceSettings {
 pub struct Timing {
     /// `tickTime`.
     pub tick: Micros,
+    /// `syncLimit`.
+    pub sync_limit: Micros,
     /// `ringkeeper.heartbeatMs`.
     pub heartbeat: Micros,
     /// `ringkeeper.suspectAfterMs`.

@@ -21,7 +21,7 @@ fn members(ids: &[usize]) -> Rc<MemberList> {
 
 fn on_disk(accepted: u32, current: u32, last: Zxid) -> CheckEvent {
     let stored = Stored { epochs: Epochs { accepted, current, generation: 0 }, last };
-    CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, members_version: 0 })
+    CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, ..OnDisk::default() })
 }
 
 fn promise(epoch: u32, leader: NodeId) -> CheckEvent {

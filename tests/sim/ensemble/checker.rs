@@ -1,7 +1,6 @@
 //! Passes the nodes' reports and traffic to the checks, decides when a run is complete, and checks its end.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use super::server::Server;
 use super::{Process, Report, Setup, convert};
@@ -9,7 +8,7 @@ use crate::check::Checks;
 use crate::check::event::CheckEvent;
 use crate::check::rules::Rules;
 use crate::faults::damage::has_adopted_epoch;
-use crate::faults::{Crash, Fault, Profile};
+use crate::faults::{Crash, Fault, PlannedFault, Profile, Remedy};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -28,6 +27,9 @@ pub struct EnsembleChecker<C = ()> {
     quiet_from: Micros,
     /// Whether a majority loses its disks. The ensemble may then wait for an operator.
     has_wipes: bool,
+    /// When the operator runs `recover`, and when a member last adopted an epoch.
+    recovered_at: Option<Micros>,
+    adopted_at: Micros,
     /// The clients that report when they have finished, and those that have.
     clients: BTreeSet<NodeId>,
     finished: BTreeSet<NodeId>,
@@ -42,12 +44,16 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         let clients_end = setup.proxies.as_ref().map_or(config.nodes, |proxies| proxies.nodes.start);
         let sends_random_requests =
             |node: &NodeId| setup.usage.is_none() && setup.burst.is_none() && setup.visitor != Some(*node);
+        let is_recovery =
+            |planned: &&PlannedFault| matches!(planned.fault, Fault::Disaster { remedy: Remedy::Recover { .. }, .. });
         EnsembleChecker {
             checks: Checks::new(rules(config, profile)),
             servers: setup.servers,
             quiet_from: plan.quiet_from,
             has_wipes: profile == Profile::Wipes
                 && plan.has(|fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. })),
+            recovered_at: plan.faults.iter().find(is_recovery).map(|planned| planned.begin),
+            adopted_at: 0,
             clients: (setup.servers..clients_end).filter(sends_random_requests).collect(),
             finished: BTreeSet::new(),
             added,
@@ -62,7 +68,8 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         match world.run(self, BOUND) {
             Ok(()) if self.has_wipes => {}
             Ok(()) => self.check_end(world)?,
-            Err(failure) if failure.starts_with("liveness") && (needs_repair(world) || self.needs_edit(world)) => {}
+            Err(failure) if failure.starts_with("liveness") && (self.needs_repair(world) || self.needs_edit(world)) => {
+            }
             Err(failure) => return Err(failure),
         }
         self.checks.finish(world.now())
@@ -85,6 +92,18 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         Ok(())
     }
 
+    /// Returns whether the intact members with data are no quorum, because one is damaged, or because the first term after
+    /// `recover` has failed. The ensemble must then wait, as a member that has never joined looks like one whose disk was wiped.
+    fn needs_repair(&self, world: &mut World<Process>) -> bool {
+        let members = convert::members(&world.setup_mut().config);
+        let is_damaged = |node: &NodeId| world.node(*node).and_then(Process::server).is_some_and(Server::is_damaged);
+        let (damaged, mut intact): (Vec<_>, Vec<_>) = (0..self.servers).partition(is_damaged);
+        intact.retain(|node| world.with_files(*node, has_adopted_epoch));
+        let has_begun_again = self.recovered_at.is_some_and(|at| self.adopted_at > at);
+        (damaged.len() == 1 || has_begun_again)
+            && !members.has_quorum(intact.iter().fold(0, |set, node| set | 1 << node))
+    }
+
     /// Returns whether the clients have finished, and each server that does not serve may have missed a change of ports.
     fn needs_edit(&self, world: &mut World<Process>) -> bool {
         let Some(operator) = &world.setup_mut().operator else { return false };
@@ -105,6 +124,9 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
 impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
         self.added.on_report(at, node, report.clone())?;
+        if let Report::Check(CheckEvent::AdoptsEpoch(_)) = report {
+            self.adopted_at = at;
+        }
         match report {
             Report::Check(event) => return self.checks.on_event(at, node, event),
             Report::Finished => _ = self.finished.insert(node),
@@ -124,8 +146,13 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
         self.finished.remove(&node);
     }
 
+    fn on_aimed(&mut self, index: usize, fault: Fault) {
+        self.checks.on_aimed(index, fault);
+    }
+
     fn is_done(&self) -> bool {
-        self.has_wipes || (self.finished == self.clients && self.added.is_done() && self.are_members_in_sync())
+        let have_clients_finished = self.finished == self.clients && self.added.is_done();
+        self.has_wipes || (have_clients_finished && self.are_members_in_sync() && !self.checks.awaits_repair())
     }
 
     fn missing(&self) -> String {
@@ -171,15 +198,6 @@ fn rules(WorldConfig { setup, plan, quality, .. }: &WorldConfig<Setup>, profile:
         latency_max: quality.latency_max(),
         service: deployment.service(),
         timing: deployment.timing(),
+        snap_count: deployment.snap_count(),
     }
-}
-
-/// Returns whether a member is damaged, and the other members with data are no quorum. The ensemble must then wait,
-/// because a member that has never joined looks like one whose disk was wiped.
-fn needs_repair(world: &mut World<Process>) -> bool {
-    let (servers, config) = (world.setup_mut().servers, Arc::clone(&world.setup_mut().config));
-    let is_damaged = |node: &NodeId| world.node(*node).and_then(Process::server).is_some_and(Server::is_damaged);
-    let (damaged, mut intact): (Vec<_>, Vec<_>) = (0..servers).partition(is_damaged);
-    intact.retain(|node| world.with_files(*node, has_adopted_epoch));
-    damaged.len() == 1 && !convert::members(&config).has_quorum(intact.iter().fold(0, |set, node| set | 1 << node))
 }

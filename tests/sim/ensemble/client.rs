@@ -5,25 +5,27 @@
 //! nothing itself, because the checks see its traffic.
 //!
 //! - [`workload`] has what all clients of a run have in common, and [`requests`] chooses the requests of one.
-//! - [`link`] is one connection.
+//! - [`link`] is one connection, and [`watches`] has the watches of the session.
 
 pub mod link;
 pub mod requests;
+pub mod watches;
 pub mod workload;
-
-use std::collections::BTreeSet;
 
 use support::random::Random;
 
 use super::{CLIENT_PORT, Process, Report, Setup};
+use crate::model::Data;
 use crate::model::acl::User;
-use crate::model::request::{ANY_VERSION, Action, Dialect, FLAGS_PATH, Op, OpResult, Request, WatchKind};
+use crate::model::request::{ANY_VERSION, Action, Dialect, FLAGS_PATH, OpResult, Request};
 use crate::model::wire::encode::Handshake;
-use crate::model::{Data, Path};
+use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
+use crate::stream::StreamId;
 use crate::world::{Context, Event};
 use link::{Link, Received};
 use requests::{Kind, Requests};
+use watches::Watches;
 
 /// The maximum number of outstanding requests: for a normal client, and for an eager one that overloads its server.
 const OUTSTANDING_MAX: (usize, usize) = (6, 40);
@@ -37,13 +39,16 @@ const REPLIES_TO_FINISH: usize = 5;
 /// The timeout for connecting and completing the handshake.
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of requests that are reconfigurations, if membership is dynamic.
-const RECONFIG_PERCENT: usize = 4;
+const RECONFIG_PERCENT: usize = 7;
 /// The percentage of abandoned connections whose other side is not notified.
-const UNNOTICED_PERCENT: usize = 30;
-/// The percentage of connections that begin with an auth packet, with a read of Keeper's feature flags, and with a sync.
-const AUTH_PERCENT: usize = 70;
+const UNNOTICED_PERCENT: usize = 50;
+/// The percentage of connections that go to the same node as the previous one.
+const RETURN_PERCENT: usize = 20;
+/// The percentage of connections that begin with a read of Keeper's feature flags, and with a sync.
 const FLAGS_PERCENT: usize = 80;
 const SYNC_PERCENT: usize = 50;
+/// The percentage of connections that authenticate as another user too, if they begin with an auth packet.
+const SECOND_USER_PERCENT: usize = 35;
 /// The users as whom clients authenticate.
 const USERS: [User; 7] = [User::Alice, User::Alice, User::Alice, User::Bob, User::Bob, User::Impostor, User::Super];
 /// The number of those before the super user.
@@ -58,7 +63,11 @@ pub struct Client {
     /// The handshake for the next connection. It has the session, and the last zxid that the client has seen.
     handshake: Handshake,
     next_xid: i32,
-    watches: BTreeSet<(WatchKind, Path)>,
+    watches: Watches,
+    /// The node of the last connection.
+    node: Option<NodeId>,
+    /// A connection that it has left without closing it.
+    abandoned: Option<StreamId>,
     /// Whether the connection is to a proxy, and whether it has authenticated.
     is_proxied: bool,
     is_authenticated: bool,
@@ -111,7 +120,9 @@ impl Client {
             link: None,
             handshake: Handshake::default(),
             next_xid: 1,
-            watches: BTreeSet::new(),
+            watches: Watches::default(),
+            node: None,
+            abandoned: None,
             is_proxied: false,
             is_authenticated: false,
             sleeps_until: 0,
@@ -124,7 +135,7 @@ impl Client {
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match (event, &mut self.link) {
             (Event::Timer { .. }, _) => self.step(context),
-            (Event::Opened { conn }, Some(link)) if link.conn == conn => context.send(conn, self.handshake.encode()),
+            (Event::Opened { conn }, Some(link)) if link.conn == conn => self.send_handshake(conn, context),
             (Event::Bytes { conn, bytes }, Some(link)) if link.conn == conn => {
                 link.on_bytes(&bytes);
                 while let Some(received) = self.link.as_mut().and_then(|link| link.receive(context)) {
@@ -174,9 +185,12 @@ impl Client {
                 self.send(last_write(), context);
             }
         } else if context.random().chance(workload.reconnect_percent) {
-            // The next server may be behind what this client has seen.
             self.abandon(context);
-            return self.dial(context);
+            // The next server may be behind what this client has seen. After a pause, its watches have missed changes instead.
+            if context.random().chance(50) {
+                self.dial(context);
+            }
+            return;
         } else if context.random().below(1000) < workload.nap_permille {
             return self.nap(timeout, context);
         } else if self.send_requests(context) {
@@ -228,6 +242,8 @@ impl Client {
         let random = context.random();
         if self.habits.is_reader {
             self.requests.choose_of(random.pick(&[Kind::Sync, Kind::Read]))
+        } else if random.chance(self.setup.workload.audit_percent) {
+            self.watches.choose_audit(random).filter(|_| random.chance(80)).unwrap_or(Request::WhoAmI)
         } else if may_reconfigure && random.chance(RECONFIG_PERCENT) {
             workload::choose_reconfig(self.setup.servers, random)
         } else {
@@ -248,22 +264,32 @@ impl Client {
 impl Client {
     fn dial(&mut self, context: &mut Context<'_, Process>) {
         let random = context.random();
-        let node = match &self.setup.proxies {
-            Some(proxies) => proxies.choose_node(self.setup.servers, random),
-            None => random.below(self.setup.servers),
+        let node = match (self.node, &self.setup.proxies) {
+            (Some(last), _) if random.chance(RETURN_PERCENT) => last,
+            (_, Some(proxies)) => proxies.choose_node(self.setup.servers, random),
+            (_, None) => random.below(self.setup.servers),
         };
-        if self.handshake.session == 0 {
+        self.node = Some(node);
+        if self.handshake.session == 0 || random.chance(self.setup.workload.renegotiation_percent) {
             let spread_ms = random.pick(&[800, 3000]);
             self.handshake.timeout_ms = self.setup.workload.timeout_min_ms + random.below(spread_ms) as i32;
         }
         // A read-only member cannot know whether a session is still open.
-        self.handshake.accepts_read_only = self.handshake.session != 0 && random.chance(50);
+        self.handshake.accepts_read_only = random.pick(&[None, Some(false), Some(self.handshake.session != 0)]);
         let conn = context.dial(node, CLIENT_PORT, HANDSHAKE_TIMEOUT);
         context.note(|| format!("c{} goes to n{node}", conn.0));
         self.link = Some(Link::new(conn, context.steady()));
         self.is_proxied = node >= self.setup.servers;
         self.is_authenticated = false;
         self.sleeps_until = 0;
+    }
+
+    /// The reset of the previous connection may race with the handshake.
+    fn send_handshake(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
+        context.send(conn, self.handshake.encode());
+        if let Some(abandoned) = self.abandoned.take().filter(|_| context.random().chance(50)) {
+            context.abort(abandoned);
+        }
     }
 
     /// Resets the connection.
@@ -276,7 +302,12 @@ impl Client {
 
     /// Leaves a working connection. Its reset may be lost, so that the other side still regards it as open.
     fn abandon(&mut self, context: &mut Context<'_, Process>) {
-        if context.random().chance(UNNOTICED_PERCENT) { self.forget_link(context) } else { self.hang_up(context) }
+        if context.random().chance(UNNOTICED_PERCENT) {
+            self.abandoned = self.link.as_ref().map(|link| link.conn);
+            self.forget_link(context);
+        } else {
+            self.hang_up(context);
+        }
     }
 
     /// The client tries another server shortly afterwards.
@@ -290,7 +321,7 @@ impl Client {
 
     fn forget_session(&mut self) {
         self.handshake = Handshake { seen: self.handshake.seen, ..Handshake::default() };
-        self.watches.clear();
+        self.watches = Watches::default();
         self.next_xid = 1;
     }
 
@@ -312,11 +343,7 @@ impl Client {
                 // Like the real clients, it forgets its zxid, which a recovery may have lost.
                 self.handshake.seen = 0;
             }
-            Received::Event(kind, path) => {
-                for watch in kind.one_shots() {
-                    self.watches.remove(&(*watch, path.clone()));
-                }
-            }
+            Received::Event(kind, path) => self.watches.on_event(kind, &path),
             Received::Reply(request, result) => self.on_reply(&request, &result, context),
             Received::Other => {}
         }
@@ -331,9 +358,9 @@ impl Client {
         if let Some(link) = self.link.as_mut().filter(|_| !self.habits.restarts_xids) {
             link.next_xid = self.next_xid;
         }
-        if context.random().chance(AUTH_PERCENT) {
+        if context.random().chance(self.setup.workload.early_auth_percent) {
             self.authenticate(self.habits.user, context);
-            if context.random().chance(20) {
+            if context.random().chance(SECOND_USER_PERCENT) {
                 self.authenticate(context.random().pick(&USERS[..ORDINARY_USERS]), context);
             }
         }
@@ -342,9 +369,8 @@ impl Client {
             self.requests.dialect = self.setup.deployment.service().offered;
             self.send(Request::one(FLAGS_PATH, Action::GetData { watch: false }), context);
         }
-        if !self.watches.is_empty() {
-            let watches = self.watches.iter().cloned().collect();
-            self.send(Request::SetWatches { after: self.handshake.seen as i64, watches }, context);
+        if let Some(request) = self.watches.restore(self.handshake.seen) {
+            self.send(request, context);
         }
         if !self.is_authenticated && !self.is_proxied && context.random().chance(50) {
             self.authenticate(self.habits.user, context);
@@ -356,13 +382,7 @@ impl Client {
 
     fn on_reply(&mut self, request: &Request, result: &OpResult, context: &mut Context<'_, Process>) {
         self.quiet_replies += usize::from(context.is_quiet());
-        if let Some((kind, path)) = request.watch_set(result) {
-            // The server has one watch for an existing and a missing znode.
-            if matches!(kind, WatchKind::Data | WatchKind::Exist) {
-                self.remove_watches(&path, &[WatchKind::Data, WatchKind::Exist]);
-            }
-            self.watches.insert((kind, path));
-        }
+        self.watches.on_reply(request, result);
         match (request, result) {
             (Request::Close, Ok(_)) => {
                 context.close(self.link.as_ref().expect("it has received the reply").conn);
@@ -373,17 +393,8 @@ impl Client {
                 self.is_finished = true;
                 context.report(Report::Finished);
             }
-            (Request::One(Op { path, action: Action::RemoveWatches(selector) }), _) => {
-                self.remove_watches(path, selector.kinds());
-            }
             (Request::One(op), _) => self.requests.on_result(op, result),
             _ => {}
-        }
-    }
-
-    fn remove_watches(&mut self, path: &Path, kinds: &[WatchKind]) {
-        for kind in kinds {
-            self.watches.remove(&(*kind, path.clone()));
         }
     }
 }

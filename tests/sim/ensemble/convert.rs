@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use proto::record::Stat;
 use tree::acl::AclList;
+use tree::code::Code;
 use tree::owner::Owner;
 use tree::request::CreateKind;
 use tree::tree::Tree;
@@ -44,7 +45,15 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
         op => change(std::slice::from_ref(op)),
     };
     let stamp = Stamp { zxid: txn.zxid.to_u64(), time: txn.time, session: txn.session.to_i64() as Session };
-    event::Txn { stamp, change, payload: payload(txn), digest: txn.digest }
+    let is_late_write = is_refused_as_moved(&txn.op) && !txn.is_fence();
+    event::Txn { stamp, change, is_late_write, payload: payload(txn), digest: txn.digest }
+}
+
+fn is_refused_as_moved(op: &TxnOp) -> bool {
+    match op {
+        TxnOp::Multi(ops) => ops.iter().any(is_refused_as_moved),
+        op => *op == TxnOp::Error(Code::SessionMoved.to_i32()),
+    }
 }
 
 /// Converts a member list.

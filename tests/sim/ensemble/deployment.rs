@@ -101,6 +101,7 @@ impl Deployment {
             history_bytes: segment_kib as usize * 1024 / 16,
             // Even short logs are read in several parts.
             log_part_bytes: segment_kib as usize * 1024 / 64,
+            short_log_bytes: 4 << 20,
             election_settle_ms: 50 + random.below(100) as i64,
             priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: 0,
@@ -141,6 +142,7 @@ impl Deployment {
             limits,
             skips_acl: self.value("skipACL") == Some("yes"),
             has_local_sessions: self.value("localSessionsEnabled") == Some("true"),
+            has_read_only_mode: self.value("readonlymode.enabled") == Some("true"),
             offered: if self.value("ringkeeper.keeperExtensions") == Some("all") {
                 Dialect::All
             } else {
@@ -150,6 +152,7 @@ impl Deployment {
             connections_per_client: self.number("maxClientCnxns"),
             sessions: self.number("ringkeeper.maxSessions"),
             connections: self.number("maxCnxns"),
+            watch_bytes: self.number("ringkeeper.watchMemoryMb").map(|mib| (mib as usize) << 20),
         }
     }
 
@@ -158,12 +161,18 @@ impl Deployment {
         let time = |key| self.number(key).unwrap_or(0) * MILLI;
         Timing {
             tick: time("tickTime"),
+            sync_limit: time("tickTime") * self.number("syncLimit").unwrap_or(0),
             heartbeat: time("ringkeeper.heartbeatMs"),
             suspect_after: time("ringkeeper.suspectAfterMs"),
             reap_interval: time("-Dznode.container.checkIntervalMs"),
             unused_container: time("-Dznode.container.maxNeverUsedIntervalMs"),
             scrub_pause: self.number("ringkeeper.scrub.pauseMs").map(|ms| ms * MILLI),
         }
+    }
+
+    /// Returns `snapCount`.
+    pub fn snap_count(&self) -> usize {
+        self.number("snapCount").map_or(usize::MAX, |count| count as usize)
     }
 
     fn value(&self, key: &str) -> Option<&str> {

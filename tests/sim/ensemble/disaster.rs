@@ -55,7 +55,7 @@ impl Trial for DisasterTrial {
         let servers = setup.servers;
         let limits = PlanLimits { servers, nodes, span, faults_max: 6, wipes_max: 0 };
         let mut plan = FaultPlan::default();
-        plan.append(CALM, FaultPlan::draw(&mut random, self.profile, &limits));
+        plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
         let (survivor, end) = (random.below(servers), plan.quiet_from);
         let fault = Fault::Partition { one: 1 << survivor, other: ((1 << servers) - 1) & !(1 << survivor) };
         plan.faults.push(PlannedFault { begin: end - 1 - random.bits() % LAG_MAX, end, fault });
@@ -65,7 +65,7 @@ impl Trial for DisasterTrial {
             FaultPlan { faults: vec![fault], quiet_from: OUTAGE }
         };
         plan.append(MILLI, disaster());
-        plan.append(CALM, FaultPlan::draw(&mut random, self.profile, &limits));
+        plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
         if remedy == Remedy::Restore && random.chance(50) {
             let mut again = disaster();
             let later = |node| PlannedFault { begin: 0, end: OUTAGE, fault: Fault::WallJump { node, by_ms: RETRY_MS } };

@@ -49,6 +49,8 @@ pub enum DamageStyle {
     Mixed,
     /// While it runs. Its scrubber gets the time to repair them, and a restart shows whether it has.
     Scrubbed,
+    /// At the end of the faults. Few writes follow, so only its scrubber can make the damaged files unnecessary.
+    Late,
     /// While it is down, but so that it can recover without help.
     Harmless,
 }
@@ -62,8 +64,8 @@ impl DamageStyle {
             _ => 0,
         };
         let random = &mut Random::new(seed.rotate_left(32));
-        let styles = [DamageStyle::Mixed, DamageStyle::Scrubbed, DamageStyle::Harmless];
-        random.chance(percent).then(|| styles[random.weighted(&[6, 2, 2])])
+        let styles = [DamageStyle::Mixed, DamageStyle::Scrubbed, DamageStyle::Late, DamageStyle::Harmless];
+        random.chance(percent).then(|| styles[random.weighted(&[6, 1, 4, 2])])
     }
 
     /// Lets the servers have the files that this style needs.
@@ -83,13 +85,18 @@ impl DamageStyle {
                 deployment.set("snapCount=100000");
                 setup.workload.think_time_max = 150 * MILLI;
             }
+            DamageStyle::Late => {
+                deployment.set(&format!("ringkeeper.scrub.pauseMs={}", SCRUB_PAUSE / MILLI));
+                deployment.set(&format!("snapCount={}", random.pick(&[60, 200, 1000])));
+            }
             DamageStyle::Harmless => deployment.set("snapCount=20"),
         }
     }
 
     /// Adds the faults. Unless they are harmless, the other members must be a quorum.
     pub fn plan(self, random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
-        let (node, voters) = (random.below(draw.setup.servers), draw.setup.servers - draw.observers);
+        let node = random.below(draw.setup.servers);
+        let voters = draw.setup.servers - draw.observers;
         let has_wipe = plan.has(|fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. }));
         let is_needed = node < voters && (voters < 3 || draw.has_groups);
         if has_wipe || (is_needed && self != DamageStyle::Harmless) {
@@ -102,17 +109,22 @@ impl DamageStyle {
         };
         for _ in 0..if self == DamageStyle::Harmless { 1 } else { 1 + random.below(3) } {
             // Late in the run, so that there are snapshots and old segments.
-            let begin = draw.span / 3 + random.bits() % (draw.span / 2);
+            let begin = match self {
+                DamageStyle::Late => draw.span - 1,
+                _ => draw.span / 3 + random.bits() % (draw.span / 2),
+            };
             let (damage, is_down) = match self {
                 DamageStyle::Mixed if random.chance(70) => (Damage::draw(random, true), true),
                 DamageStyle::Mixed => (Damage::draw(random, false), false),
-                DamageStyle::Scrubbed => (Damage::draw_wrong_byte(random), false),
+                DamageStyle::Scrubbed | DamageStyle::Late => (Damage::draw_wrong_byte(random), false),
                 DamageStyle::Harmless => (Damage::draw_harmless(random), true),
             };
             plan.faults.extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (draw.span / 6))));
             plan.faults.push(PlannedFault { begin, end: begin + 1, fault: Fault::Damage { node, damage } });
-            if self == DamageStyle::Mixed && random.chance(20) {
-                // It cannot heal for a while.
+            if self == DamageStyle::Mixed && random.chance(25) {
+                // It cannot heal for a while, and may restart meanwhile.
+                let restarts_at = begin + draw.span / 6 + SECOND / 2;
+                plan.faults.extend(random.chance(50).then(|| kill(restarts_at, restarts_at + MILLI)));
                 let fault = Fault::Partition { one: 1 << node, other: ((1 << draw.setup.servers) - 1) & !(1 << node) };
                 plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
                 plan.faults.push(PlannedFault { begin, end: plan.quiet_from, fault });

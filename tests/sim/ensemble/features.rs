@@ -3,50 +3,73 @@
 use support::random::Random;
 
 use super::Setup;
+use super::client::workload::Focus;
 use super::deployment::Deployment;
 use crate::faults::Profile;
 
 /// The weights of an operator who sends no request but `close-session`.
 const ONLY_CLOSES: [u32; 3] = [0, 0, 1];
 
-/// Draws the limits on requests, which apply with and without proxies.
-pub fn draw_limits(random: &mut Random, deployment: &mut Deployment) {
-    if random.chance(70) {
+/// Draws the limits and the pace of the servers, which apply with and without proxies.
+pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
+    let percent = limit_percent(setup.workload.focus);
+    let deployment = &mut setup.deployment;
+    if random.chance(80) {
         deployment.set("enforceQuota=true");
     }
-    if random.chance(20) {
+    if random.chance(percent) {
         deployment.set(&format!("ringkeeper.maxEphemeralsPerSession={}", 1 + random.below(4)));
     }
-    if random.chance(15) {
+    if random.chance(percent) {
         deployment.set(&format!("multiRead.maxOps={}", random.pick(&[2, 3, 20])));
     }
-    if random.chance(15) {
+    if random.chance(percent) {
         deployment.set(&format!("multiRead.maxResponseBytes={}", random.pick(&[100, 300, 6000])));
     }
-    if random.chance(25) {
+    if random.chance(percent + 10) {
         deployment.data_limit_bytes = random.pick(&[3_000, 6_000, 20_000]);
     }
-    if random.chance(10) {
+    if random.chance(15) {
+        deployment.set(&format!("request_throttle_max_requests={}", random.pick(&[2, 10])));
+    }
+    if random.chance(10) && setup.workload.focus != Focus::Access {
         deployment.set("skipACL=yes");
     }
+    if random.chance(20) {
+        deployment.set("closeSessionTxn.enabled=false");
+    }
+    // A learner that is slightly behind gets its transactions from memory, from the log, or in a snapshot.
+    deployment.limits.history_bytes = random.pick(&[2 << 10, 2 << 10, 8 << 10, 64 << 10]);
+    deployment.limits.short_log_bytes = random.pick(&[0, 4 << 10, 4 << 20, 4 << 20]);
+    setup.has_slow_work = random.chance(40);
+    if setup.workload.focus == Focus::Scans {
+        deployment.limits.slice_halvings = random.pick(&[7, 9]);
+        deployment.set(&format!("snapCount={}", random.pick(&[20, 60])));
+        setup.has_slow_work = true;
+    }
+}
+
+/// Returns the percentage of runs in which each limit is low.
+fn limit_percent(focus: Focus) -> usize {
+    if focus == Focus::Limits { 50 } else { 10 }
 }
 
 /// Draws the features of a run with `nodes` servers and clients, and without proxies.
 pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usize) {
     let keeps_leader = matches!(profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
+    draw_limits(random, setup);
     let Setup { deployment, workload, .. } = setup;
-    draw_limits(random, deployment);
     if random.chance(33) && !keeps_leader {
         (workload.control_percent, workload.control_weights) = random.pick(&[(3, [2, 1, 1]), (20, ONLY_CLOSES)]);
     }
-    if random.chance(20) {
+    if random.chance(if workload.focus == Focus::Sessions { 35 } else { 15 }) {
         deployment.set("localSessionsEnabled=true");
         deployment.set("localSessionsUpgradingEnabled=true");
     }
     if random.chance(50) {
         deployment.set("readonlymode.enabled=true");
     }
-    if random.chance(75) && nodes - setup.servers > 2 {
+    if (random.chance(70) || workload.focus == Focus::Limits) && nodes - setup.servers > 2 {
         setup.visitor = Some(nodes - 1);
     }
     // A session that is closed has requests in flight only if they race with the operator's.
@@ -54,21 +77,30 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
         workload.are_in_step = true;
         setup.preemption_percent = random.pick(&[3, 10, 30]);
     }
-    // A visitor reaches these limits, and so does a client if the server still has a connection that it has given up.
-    if random.chance(15) {
-        deployment.set("maxClientCnxns=1");
-    } else if random.chance(10) {
-        deployment.set(&format!("maxCnxns={}", nodes - setup.servers));
-    }
-    if random.chance(10) {
-        deployment.set(&format!("ringkeeper.maxSessions={}", nodes - setup.servers));
-    }
+    draw_client_limits(random, limit_percent(workload.focus), nodes - setup.servers, deployment);
     if random.chance(40) && !keeps_leader && profile != Profile::Calm {
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
-    if random.chance(50) && !deployment.is_standalone && profile != Profile::Lasting {
+    // Some profiles aim their faults at the member that leads without priorities.
+    let priority_percent = if matches!(profile, Profile::Failovers | Profile::Isolation) { 20 } else { 50 };
+    if random.chance(priority_percent) && !deployment.is_standalone && profile != Profile::Lasting {
         deployment.priorities = (0..setup.servers).map(|_| random.pick(&[0, 1, 1, 2, 100])).collect();
         deployment.limits.priority_wait_ms = random.pick(&[50, 300, 1000]);
+    }
+}
+
+/// A visitor reaches these limits, and so does a client if the server still has a connection that it has given up.
+fn draw_client_limits(random: &mut Random, percent: usize, clients: usize, deployment: &mut Deployment) {
+    if random.chance(percent) {
+        deployment.set(&format!("maxClientCnxns={}", 1 + random.below(2)));
+    } else if random.chance(percent) {
+        deployment.set(&format!("maxCnxns={clients}"));
+    }
+    if random.chance(percent) {
+        deployment.set(&format!("ringkeeper.maxSessions={clients}"));
+    }
+    if random.chance(percent) {
+        deployment.set("ringkeeper.watchMemoryMb=1");
     }
 }
 

@@ -1,7 +1,4 @@
-//! Counts the lines that servers and proxies log, and captures them for the trace if one is recorded.
-//!
-//! Invariant: no member reports a protocol violation by another member. All simulated members run the same code, so
-//! such a report indicates a bug. The ensemble recovers from it so quickly that no other check would notice.
+//! Counts the lines that servers and proxies log, collects their errors, and captures all lines for the trace if one is recorded.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Debug;
@@ -14,11 +11,9 @@ use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
-/// Substrings of the errors that `server::replica::member` logs for a protocol violation. Keep them in sync.
-const PROTOCOL_VIOLATIONS: [&str; 2] = ["protocol violation, the peer sent", "disconnecting a member that sent"];
-
 thread_local! {
     static LINES: Cell<u32> = const { Cell::new(0) };
+    static ERRORS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
     static CAUGHT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Building a subscriber costs far more than a server's turn, so all turns share one.
     static CAPTURING: Dispatch = tracing_subscriber::fmt()
@@ -28,24 +23,30 @@ thread_local! {
         .with_ansi(false)
         .with_max_level(Level::DEBUG)
         .finish()
-        .with(LineChecker)
+        .with(LineCounter)
         .into();
 }
 
-/// Installs the subscriber that counts and checks lines while no trace is recorded.
+/// Installs the subscriber that counts lines while no trace is recorded.
 pub fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let subscriber = tracing_subscriber::registry().with(LevelFilter::INFO).with(LineChecker);
+        let subscriber = tracing_subscriber::registry().with(LevelFilter::INFO).with(LineCounter);
         tracing::subscriber::set_global_default(subscriber).expect("the simulator has no other global subscriber");
     });
     // An earlier run on this thread may have ended with a panic.
     LINES.set(0);
+    ERRORS.take();
 }
 
 /// Returns how many lines were logged at the default level since the last call.
 pub fn take_line_count() -> u32 {
     LINES.take()
+}
+
+/// Returns the messages of the errors that were logged since the last call.
+pub fn take_errors() -> Vec<String> {
+    ERRORS.take()
 }
 
 /// Runs `act` and returns the lines that it logged.
@@ -67,19 +68,19 @@ impl io::Write for CaptureWriter {
     }
 }
 
-struct LineChecker;
+struct LineCounter;
 
-impl<S: Subscriber> Layer<S> for LineChecker {
+impl<S: Subscriber> Layer<S> for LineCounter {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
         let level = *event.metadata().level();
         if level <= Level::INFO {
             LINES.set(LINES.get() + 1);
         }
         if level == Level::ERROR {
-            event.record(&mut |_: &Field, value: &dyn Debug| {
-                let text = format!("{value:?}");
-                let is_violation = PROTOCOL_VIOLATIONS.iter().any(|words| text.contains(words));
-                assert!(!is_violation, "a member reported a protocol violation: {text}");
+            event.record(&mut |field: &Field, value: &dyn Debug| {
+                if field.name() == "message" {
+                    ERRORS.with_borrow_mut(|errors| errors.push(format!("{value:?}")));
+                }
             });
         }
     }

@@ -137,6 +137,11 @@ impl Machine {
         self.random.borrow_mut().below(bound)
     }
 
+    /// Makes the running step take longer.
+    pub fn delay_step(&self, time: Micros) {
+        self.step.update(|(began, work)| (began + time, work));
+    }
+
     fn begin_step(&self, at: Micros) {
         self.step.set((at, Slice::begin()));
     }

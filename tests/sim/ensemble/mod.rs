@@ -112,6 +112,8 @@ pub struct Setup {
     pub unit_cost: Micros,
     /// The percentage of steps before which an executor waits for a CPU, while its mailboxes fill.
     pub preemption_percent: usize,
+    /// Whether snapshots, the synchronization of learners and all other sliced work take long, so that transactions are committed meanwhile.
+    pub has_slow_work: bool,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
 }
@@ -135,6 +137,7 @@ impl Setup {
             deployment,
             workload: Workload::default(),
             preemption_percent: 0,
+            has_slow_work: false,
             backup: Backup::default(),
             visitor: None,
             is_scripted: false,
@@ -248,6 +251,10 @@ impl Node for Process {
             Process::Proxy(proxy) => proxy.on_fault(fault, begins, context),
             _ => {}
         }
+    }
+
+    fn leads(&self) -> bool {
+        self.server().is_some_and(Server::leads)
     }
 
     fn is_observed(&self) -> bool {

@@ -30,6 +30,7 @@ use crate::check::event::{Adoption, CheckEvent, Position};
 use crate::files::{self, Stored};
 use crate::model::Zxid;
 use crate::network::contains;
+use crate::schedule::Micros;
 
 /// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
 /// for commits, and one more for the last items of these slices.
@@ -37,6 +38,9 @@ pub const TURN_UNITS_MAX: u64 = 6 * SLICE_UNITS;
 
 /// The mean number of turns until a snapshot finds a corrupt znode. A new leader needs about as many to become active.
 const TURNS_TO_CORRUPTION: usize = 12;
+
+/// If sliced work is slow: the longest delay of a turn while the server writes a snapshot or synchronizes a learner.
+const COPY_DELAY_MAX: usize = 2000;
 
 /// The monitor of one server process.
 pub struct ServerMonitor {
@@ -46,6 +50,7 @@ pub struct ServerMonitor {
     /// Whether the checks ignore what transactions change.
     is_scripted: bool,
     divergence_percent: usize,
+    has_slow_work: bool,
     is_standalone: bool,
     may_be_damaged: bool,
     state: RefCell<State>,
@@ -64,6 +69,8 @@ struct State {
     reply_to: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
+    /// What was committed after the last turn, if the member was catching up then.
+    caught_up_to: Option<ids::Zxid>,
     /// Whether clients wait for the next leader. They see what is applied meanwhile, so it must be committed.
     is_suspended: bool,
     /// The last epoch that the member has asked its log to adopt.
@@ -111,6 +118,7 @@ impl ServerMonitor {
     pub fn new(machine: Rc<Machine>, setup: &Setup) -> ServerMonitor {
         ServerMonitor {
             is_standalone: setup.deployment.is_standalone,
+            has_slow_work: setup.has_slow_work,
             may_be_damaged: contains(setup.damaged, machine.node),
             machine,
             operator: setup.operator.clone(),
@@ -134,6 +142,12 @@ impl ServerMonitor {
     /// Returns whether this process waits for a leader's state to replace its own.
     pub fn is_damaged(&self) -> bool {
         self.state.borrow().divergence == Divergence::Happened
+    }
+
+    /// Returns whether the server acts as the leader.
+    pub fn leads(&self) -> bool {
+        let state = self.state.borrow();
+        state.is_serving && state.led.is_some_and(|(epoch, _)| epoch == state.epoch)
     }
 
     /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).
@@ -187,6 +201,18 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports what a learner takes for committed while it catches up. It applies that, but no client sees it yet.
+    fn report_catching_up(&self, state: &mut State, member: &Member) {
+        let (peer, history) = (member.peer(), member.peer().history());
+        assert!(history.before() <= history.durable(), "durability: an entry is neither in memory nor on disk");
+        let is_catching_up = !state.is_serving && peer.state_name().ends_with("synchronization");
+        let before = std::mem::replace(&mut state.caught_up_to, is_catching_up.then_some(history.committed()));
+        let has_advanced = is_catching_up && before.is_some_and(|before| before < history.committed());
+        if has_advanced && history.committed().epoch() == peer.epochs().accepted {
+            self.report(CheckEvent::CatchesUp(history.committed().to_u64()));
+        }
+    }
+
     fn on_replica_turn(&self, replica: &mut Replica) {
         let mut state = self.state.borrow_mut();
         state.check_digest(&replica.tree().borrow());
@@ -197,8 +223,12 @@ impl ServerMonitor {
         if let Some(member) = replica.member() {
             self.report_log_commands(&mut state, member);
             self.report_vote(&mut state, member);
+            self.report_catching_up(&mut state, member);
         }
         state.applied = state.position.zxid;
+        if self.has_slow_work && is_copying(replica) {
+            self.machine.delay_step(self.machine.random_below(COPY_DELAY_MAX) as Micros);
+        }
         let Some(member) = replica.member() else { return };
         let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
         assert!(!takes_part || !state.is_tree_discarded, "a member votes or keeps clients without a tree");
@@ -210,7 +240,7 @@ impl ServerMonitor {
                 replica.replace_diverged_tree(Now::read());
             }
             Divergence::Happened if !member.peer().is_damaged() => state.divergence = Divergence::Healed,
-            _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica, member) => {
+            _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica) => {
                 state.is_tree_corrupt = false;
                 drop(state);
                 replica.reload_corrupt_tree(Now::read());
@@ -220,10 +250,15 @@ impl ServerMonitor {
     }
 
     /// Decides whether a snapshot, for the disk or for a learner, reaches the corrupt znode in this turn.
-    fn reaches_corrupt_znode(&self, replica: &Replica, member: &Member) -> bool {
-        let syncs_learner = member.peer().handlers().any(|(_, handler)| !handler.is_serving);
-        (syncs_learner || replica.snapshots().is_writing()) && self.machine.random_below(TURNS_TO_CORRUPTION) == 0
+    fn reaches_corrupt_znode(&self, replica: &Replica) -> bool {
+        is_copying(replica) && self.machine.random_below(TURNS_TO_CORRUPTION) == 0
     }
+}
+
+/// Returns whether a server writes a snapshot, or synchronizes a learner.
+fn is_copying(replica: &Replica) -> bool {
+    let syncs_learner = |member: &Member| member.peer().handlers().any(|(_, handler)| !handler.is_serving);
+    replica.member().is_some_and(syncs_learner) || replica.snapshots().is_writing()
 }
 
 impl State {

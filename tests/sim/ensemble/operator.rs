@@ -118,6 +118,18 @@ impl Operator {
         Start { config, data_dir, is_replaced }
     }
 
+    /// Follows the advice of a server whose data and configuration have no member's address in common, and writes the list of
+    /// the data into its configuration. Returns whether that is what the `error` asks for.
+    pub fn on_exit(&mut self, node: NodeId, error: &str) -> bool {
+        let listed =
+            error.split_once("at other addresses than the configuration (").and_then(|(_, rest)| rest.split_once(')'));
+        let Some((list, _)) = listed.filter(|_| self.has_moved) else { return false };
+        let list = Arc::new(EnsembleConfig::parse(&list.replace(' ', "\n")).expect("the error has a valid list"));
+        self.first.insert(node, Arc::clone(&list));
+        self.files.insert(node, list);
+        true
+    }
+
     fn may_replace(&self, node: NodeId, me: Sid) -> bool {
         let version = self.current.version();
         let counts = |config: &EnsembleConfig| config.member(me).is_some();

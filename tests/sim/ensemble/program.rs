@@ -59,8 +59,15 @@ impl Program {
         let exit = Rc::new(RefCell::new(None));
         let why = Rc::clone(&exit);
         machine.start_executor("main", Box::pin(async move { drop(why.replace(Some(main.await))) }));
-        let (threads, (streams, sockets)) = (Threads::new(setup.preemption_percent), Default::default());
-        Program { machine, threads, exit, timer: None, streams, sockets, stale: BTreeMap::new() }
+        Program {
+            machine,
+            threads: Threads::new(setup),
+            exit,
+            timer: None,
+            streams: BTreeMap::new(),
+            sockets: BTreeMap::new(),
+            stale: BTreeMap::new(),
+        }
     }
 
     /// Returns the machine.
@@ -124,6 +131,9 @@ impl Program {
         let lines = log_capture::take_line_count();
         if lines > 0 {
             context.report(Report::Check(CheckEvent::Logged(lines)));
+        }
+        for text in log_capture::take_errors() {
+            context.report(Report::Check(CheckEvent::LoggedError(text)));
         }
         for output in self.machine.take_outputs() {
             match output {

@@ -31,8 +31,10 @@ pub struct ProxySetup {
     pub has_header_port: bool,
     /// The percentage of client connections that bypass the proxies.
     pub direct_percent: usize,
-    /// The percentage of notifications, and of frames during a move or an authentication, after which the connection to the server breaks.
+    /// The percentage of notifications at which the connection to the server breaks. The rates for other frames are proportional.
     pub break_percent: usize,
+    /// Whether clients must notice no fault. Connections then break only where a move is certain to succeed.
+    pub is_seamless: bool,
     /// The injected bug, if any.
     pub bug: Option<ProxyBug>,
 }

@@ -23,15 +23,18 @@ use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::QuorumTap;
 use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, Setup, remedy};
-use crate::check::event::CheckEvent;
+use crate::check::event::{CheckEvent, Chore};
 use crate::faults::Fault;
 use crate::files::{FileReader, OnDisk};
 use crate::network::{NodeId, contains};
+use crate::schedule::{MILLI, Micros};
 use crate::stream::{CloseCause, StreamId};
 use crate::world::{Context, Event};
 
 /// The reason for the exit of a server that was asked to stop.
 pub const STOPPED: &str = "stopped";
+/// How often the files are counted, and searched for damage while they have some.
+const INSPECTION_INTERVAL: Micros = 200 * MILLI;
 
 /// A simulated server process.
 pub struct Server {
@@ -48,6 +51,12 @@ struct Watch {
     files: FileReader,
     /// The disk's steps at the last reading, and the result.
     last_read: Option<(u64, OnDisk)>,
+    /// Whether the scrubber runs, and must repair the files.
+    is_scrubbed: bool,
+    /// When the files are next searched for damage, while they may have some.
+    inspect_at: Option<Micros>,
+    /// When they are next counted.
+    count_at: Micros,
 }
 
 impl Server {
@@ -63,20 +72,27 @@ impl Server {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
             None => {
                 let served = serve(config, added, plan, stop.clone());
+                let (node, operator) = (context.id(), setup.operator.clone());
                 Program::new(setup, context, async move {
-                    let ended = served.await;
+                    let Err(error) = served.await else { return STOPPED.to_owned() };
+                    let is_handled = operator.is_some_and(|operator| operator.borrow_mut().on_exit(node, &error));
                     // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
-                    let is_expected = |error: &String| may_fail || error.contains("cannot resolve the host name");
-                    assert!(
-                        ended.as_ref().err().is_none_or(is_expected),
-                        "exits: a server with a healthy disk failed: {ended:?}"
-                    );
-                    ended.err().unwrap_or_else(|| STOPPED.to_owned())
+                    let is_expected = may_fail || is_handled || error.contains("cannot resolve the host name");
+                    assert!(is_expected, "exits: a server with a healthy disk failed: {error}");
+                    error
                 })
             }
         };
         let monitor = Rc::new(ServerMonitor::new(Rc::clone(program.machine()), setup));
-        let watch = Watch { monitor, taps: BTreeMap::new(), files: FileReader::new(&data_dir), last_read: None };
+        let watch = Watch {
+            monitor,
+            taps: BTreeMap::new(),
+            files: FileReader::new(&data_dir),
+            last_read: None,
+            is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
+            inspect_at: Some(0),
+            count_at: 0,
+        };
         let mut server = Server { program, stop, watch, sync_break_percent: setup.sync_break_percent };
         server.run(context);
         server
@@ -106,6 +122,11 @@ impl Server {
         self.watch.monitor.is_damaged()
     }
 
+    /// Returns whether the server acts as the leader.
+    pub fn leads(&self) -> bool {
+        self.watch.monitor.leads()
+    }
+
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         let mut joining = None;
@@ -130,6 +151,7 @@ impl Server {
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
             Fault::Stop { .. } => _ = self.stop.set(StopReason::Signal("SIGTERM")),
+            Fault::Damage { .. } => self.watch.inspect_at = Some(0),
             Fault::CorruptTree { .. } => self.watch.monitor.set_tree_corrupt(begins),
             _ => {}
         }
@@ -151,16 +173,44 @@ async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> 
     run_executors::<SimHost>(&plan, context, &ThreadDump::default()).await.map_err(|error| with_cause(&error))
 }
 
-impl Tap for Watch {
-    fn after_threads(&mut self, context: &mut Context<'_, Process>) {
+impl Watch {
+    fn read_files(&mut self, context: &mut Context<'_, Process>) {
         let steps = context.disk().steps();
         if self.last_read.is_some_and(|(read_at, _)| read_at == steps) {
             return;
+        }
+        if self.monitor.tree().is_none() {
+            self.files.rewind();
         }
         let on_disk = self.files.read(context.disk().mem());
         if self.last_read.replace((steps, on_disk)).is_none_or(|(_, before)| before != on_disk) {
             context.report(Report::Check(CheckEvent::OnDisk(on_disk)));
         }
+    }
+
+    fn inspect_files(&mut self, context: &mut Context<'_, Process>) {
+        let now = context.world_time();
+        let is_due = self.is_scrubbed && self.inspect_at.is_some_and(|at| now >= at);
+        let Some((_, on_disk)) = self.last_read.filter(|_| is_due) else { return };
+        let needs_repair = self.files.needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
+        self.inspect_at = needs_repair.then_some(now + INSPECTION_INTERVAL);
+        context.report(Report::Check(CheckEvent::Needs(Chore::Repair, needs_repair)));
+    }
+
+    fn count_files(&mut self, context: &mut Context<'_, Process>) {
+        let now = context.world_time();
+        let Some((_, on_disk)) = self.last_read.filter(|_| now >= self.count_at) else { return };
+        self.count_at = now + INSPECTION_INTERVAL;
+        let needs_purge = self.files.needs_purge(context.disk().mem(), on_disk.durable.epochs.generation);
+        context.report(Report::Check(CheckEvent::Needs(Chore::Purge, needs_purge)));
+    }
+}
+
+impl Tap for Watch {
+    fn after_threads(&mut self, context: &mut Context<'_, Process>) {
+        self.read_files(context);
+        self.inspect_files(context);
+        self.count_files(context);
     }
 
     fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16) {

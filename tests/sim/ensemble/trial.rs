@@ -76,7 +76,7 @@ impl RunParams {
         let RunParams { mut setup, nodes, quality, .. } = self;
         // After a majority was wiped, the members that have data may refuse to join it.
         if profile != Profile::Wipes {
-            setup.may_fail = plan.faults.iter().fold(0, |nodes, planned| nodes | planned.fault.failing_disks());
+            setup.may_fail = plan.failed_disks(Micros::MAX);
         }
         let config = WorldConfig { seed, setup, nodes, quality, plan, detail };
         let checker = EnsembleChecker::new(&config, profile, added);
@@ -141,7 +141,7 @@ impl EnsembleTrial {
             Profile::Wipes | Profile::Failovers | Profile::Isolation => &[3, 3, 3, 4, 5],
             Profile::Lasting => &[3, 3, 3, 4, 5, 5],
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
-            _ => &[1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
+            _ => &[1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
         });
         let observes = match self.profile {
             Profile::Elections => 60,
@@ -157,7 +157,7 @@ impl EnsembleTrial {
         let servers = draw.setup.servers;
         let wipes_max = if self.profile == Profile::Wipes { servers } else { 0 };
         let shape = PlanLimits { servers, nodes: draw.nodes, span: draw.span, faults_max: 12, wipes_max };
-        let mut plan = FaultPlan::draw(random, self.profile, &shape);
+        let mut plan = FaultPlan::draw_for_ensemble(random, self.profile, &shape);
         if self.profile == Profile::Elections {
             replace_observers(random, &mut plan, draw);
         }

@@ -26,6 +26,10 @@ const PAUSE_MAX: Micros = 500 * MILLI;
 const VISITS_MAX: usize = 6;
 /// The percentage of visits that stay in use, so that they overlap with later ones.
 const ACTIVE_PERCENT: usize = 30;
+/// The most visits that leak watches.
+const LEAKS: usize = 3;
+/// The length of each path that it watches to reach the limit on watches.
+const LONG_PATH_LEN: usize = 10_000;
 /// The timeouts that it requests. The first and the last are outside the servers' limits.
 const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
 
@@ -33,6 +37,8 @@ const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
 pub struct Visitor {
     servers: usize,
     request_len_max: usize,
+    /// The limit on watches, once for each further visit that tries to exceed it.
+    watch_limits: Vec<usize>,
     roster: Roster,
     requests: Requests,
     visits: VecDeque<Link>,
@@ -48,6 +54,7 @@ impl Visitor {
         Visitor {
             servers: setup.servers,
             request_len_max: setup.deployment.request_len_max,
+            watch_limits: setup.deployment.service().watch_bytes.map_or(Vec::new(), |limit| vec![limit; LEAKS]),
             roster: setup.workload.roster.clone(),
             requests: Requests::new(setup, Random::new(context.random().bits())),
             visits: VecDeque::new(),
@@ -69,6 +76,9 @@ impl Visitor {
                 link.on_bytes(&bytes);
                 while let Some(received) = link.receive(context) {
                     match received {
+                        Received::Granted(_) if !self.watch_limits.is_empty() && context.random().chance(40) => {
+                            leak_watches(link, self.watch_limits.pop().expect("it is not empty"), context);
+                        }
                         Received::Granted(_) if context.random().chance(ACTIVE_PERCENT) => _ = self.active.insert(conn),
                         Received::Granted(_) => use_session(link, &mut self.requests, self.request_len_max, context),
                         _ => {}
@@ -114,7 +124,7 @@ impl Visitor {
             password,
             timeout_ms: random.pick(&TIMEOUTS_MS),
             seen: 0,
-            accepts_read_only: random.chance(70),
+            accepts_read_only: Some(random.chance(70)),
         }
     }
 }
@@ -134,6 +144,13 @@ fn use_session(link: &mut Link, requests: &mut Requests, request_len_max: usize,
         4 => link.send(write_of_len(request_len_max), context),
         // The session expires.
         _ => {}
+    }
+}
+
+/// Sets watches that need twice as much memory as the limit allows.
+fn leak_watches(link: &mut Link, limit_bytes: usize, context: &mut Context<'_, Process>) {
+    for number in 0..2 * limit_bytes / LONG_PATH_LEN {
+        link.send(Request::one(&format!("/{number:x<LONG_PATH_LEN$}"), Action::Exists { watch: true }), context);
     }
 }
 

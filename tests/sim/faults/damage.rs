@@ -30,6 +30,10 @@ pub enum Damage {
     WrongSlot(bool),
     /// A byte changes in the newest snapshot, if an older one can replace it.
     WrongNewestSnapshot(u32),
+    /// A byte changes in every snapshot.
+    WrongSnapshots(u32),
+    /// A snapshot or segment loses its second half.
+    ShortenedFile(u16),
     /// A snapshot or segment is deleted.
     DeletedFile(u16),
     /// The segment before the newest one is deleted.
@@ -41,10 +45,12 @@ pub enum Damage {
 impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
-        match random.below(if is_down { 7 } else { 6 }) {
+        match random.below(if is_down { 10 } else { 9 }) {
             0..3 => Damage::draw_wrong_byte(random),
             3 | 4 => Damage::DeletedFile(random.bits() as u16),
             5 => Damage::DeletedRecentSegment,
+            6 | 7 => Damage::WrongSnapshots(random.bits() as u32),
+            8 => Damage::ShortenedFile(random.bits() as u16),
             _ => Damage::DeletedLog,
         }
     }
@@ -52,7 +58,11 @@ impl Damage {
     /// Draws damage that the scrubber finds.
     pub fn draw_wrong_byte(random: &mut Random) -> Damage {
         let (choice, offset) = (random.bits() as u16, random.bits() as u32);
-        if random.chance(50) { Damage::WrongByte(choice, offset) } else { Damage::WrongRecentByte(choice, offset) }
+        match random.below(5) {
+            0 | 1 => Damage::WrongByte(choice, offset),
+            2 | 3 => Damage::WrongRecentByte(choice, offset),
+            _ => Damage::WrongSnapshots(offset),
+        }
     }
 
     /// Draws damage despite which a server that is down recovers all its data.
@@ -78,17 +88,19 @@ impl Damage {
             Damage::DeletedLog => return delete(disk, files(disk, "segment")),
             Damage::DeletedFile(file) => return delete(disk, Vec::from_iter(old_file(disk, file))),
             Damage::DeletedRecentSegment => return delete(disk, Vec::from_iter(recent_segment(disk))),
-            Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| (path, offset as usize)),
+            Damage::ShortenedFile(file) => return Vec::from_iter(old_file(disk, file).map(|path| shorten(disk, path))),
+            Damage::WrongSnapshots(offset) => {
+                return files(disk, "snapshot")
+                    .into_iter()
+                    .map(|path| flip(disk, within(disk, path, offset)))
+                    .collect();
+            }
+            Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| within(disk, path, offset)),
             Damage::WrongRecentByte(batch, offset) => recent_byte(disk, batch, offset),
-            Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| (path, offset as usize)),
+            Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| within(disk, path, offset)),
             Damage::WrongSlot(is_second) => redundant_slot(disk, is_second),
         };
-        let Some((path, offset)) = changed else { return Vec::new() };
-        disk.corrupt(&path, |bytes| {
-            let offset = offset % bytes.len();
-            bytes[offset] ^= 0x55;
-        });
-        vec![path]
+        Vec::from_iter(changed.map(|byte| flip(disk, byte)))
     }
 }
 
@@ -96,6 +108,24 @@ impl Damage {
 pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
     let read = |path: PathBuf| files::read_epochs(&disk.bytes(&path)?);
     files(disk, "epochs").into_iter().filter_map(read).any(|epochs| epochs.current > 0)
+}
+
+/// Selects a byte of a file. Much of a file is padding, so that is usually the next one which is not zero.
+fn within(disk: &MemDisk, path: PathBuf, choice: u32) -> (PathBuf, usize) {
+    let bytes = disk.bytes(&path).expect("the file was just listed");
+    let offset = choice as usize % bytes.len();
+    let next = bytes[offset..].iter().position(|byte| *byte != 0).filter(|_| !choice.is_multiple_of(5));
+    (path, offset + next.unwrap_or(0))
+}
+
+fn flip(disk: &MemDisk, (path, offset): (PathBuf, usize)) -> PathBuf {
+    disk.corrupt(&path, |bytes| bytes[offset] ^= 0x55);
+    path
+}
+
+fn shorten(disk: &MemDisk, path: PathBuf) -> PathBuf {
+    disk.corrupt(&path, |bytes| bytes.truncate(bytes.len() / 2));
+    path
 }
 
 fn delete(disk: &MemDisk, paths: Vec<PathBuf>) -> Vec<PathBuf> {

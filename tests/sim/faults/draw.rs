@@ -3,9 +3,10 @@
 use support::random::Random;
 
 use super::{
-    Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, failovers, isolation, lasting, rolling,
-    wipes,
+    Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile, elections, failovers, isolation, lasting, leader,
+    rolling, wipes,
 };
+use crate::disk::Calls;
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
@@ -79,7 +80,7 @@ fn weights(profile: Profile) -> [u32; 16] {
         | Profile::Lasting => [0; 16],
         Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0, 1, 4, 0, 1],
         Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 2, 2],
-        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 4, 4, 2, 0, 0, 0, 1, 0, 0],
+        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 3, 7, 2, 0, 0, 0, 1, 0, 0],
         Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5, 6, 1, 0, 0],
         Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0, 1, 2, 1, 1],
         Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2, 4, 3, 1, 1],
@@ -97,6 +98,14 @@ pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u
 }
 
 impl FaultPlan {
+    /// Generates a random plan for `profile`, in which some faults are aimed at the leader of an ensemble.
+    pub fn draw_for_ensemble(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
+        let mut plan = FaultPlan::draw(random, profile, shape);
+        plan.faults.extend(aim_at_leader(random, profile, shape));
+        plan.faults.sort_by_key(|planned| planned.begin);
+        plan
+    }
+
     /// Generates a random plan for `profile`.
     pub fn draw(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
         let in_rounds = match profile {
@@ -125,7 +134,8 @@ impl FaultPlan {
             let fault = draw(random, kind, shape, &mut wipes);
             let begin = random.bits() % shape.span;
             // Most faults are short, so that many combinations occur. A few may last for the whole fault phase.
-            let longest = if random.chance(15) { shape.span } else { shape.span / 5 };
+            let waits_for_call = matches!(fault, Fault::FailingCall { .. });
+            let longest = if waits_for_call || random.chance(15) { shape.span } else { shape.span / 5 };
             let end = (begin + 1 + random.bits() % longest).min(shape.span);
             if let Fault::Crash { node, .. } = fault {
                 match random.below(10) {
@@ -151,6 +161,26 @@ impl FaultPlan {
         faults.sort_by_key(|planned| planned.begin);
         Self { faults, quiet_from: shape.span }
     }
+}
+
+fn aim_at_leader(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Vec<PlannedFault> {
+    let (losses_max, slow_percent) = match profile {
+        Profile::Members => (3, 10),
+        Profile::Crashes | Profile::Partitions | Profile::Elections => (2, 10),
+        Profile::Disks | Profile::Chaos => (1, 30),
+        Profile::Clocks => return (0..random.below(3)).map(|_| leader::stall(random, shape)).collect(),
+        _ => return Vec::new(),
+    };
+    let mut faults = Vec::new();
+    for _ in 0..random.below(losses_max + 1) {
+        faults.extend(leader::lose_proposals(random, shape));
+    }
+    if random.chance(slow_percent) {
+        faults.extend(leader::outrun_disk(random, shape));
+    } else if random.chance(slow_percent) {
+        faults.extend(leader::rejoin_early(random, shape));
+    }
+    faults
 }
 
 fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) -> Fault {
@@ -187,6 +217,7 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
             Fault::Break { one, other }
         }
         Kind::SlowDisk => Fault::SlowDisk { node: server, times: 4 << random.below(9) },
+        Kind::FailingDisk if random.chance(50) => Fault::FailingCall { node: server, calls: random.pick(&Calls::ALL) },
         Kind::FailingDisk if random.chance(60) => Fault::FailingSync { node: server, skip: random.below(10) },
         Kind::FailingDisk => Fault::FailingWrite { node: server, skip: random.below(10) },
         Kind::FullDisk => Fault::FullDisk { node: server },
@@ -275,8 +306,8 @@ mod tests {
     fn every_fault_ends_by_quiet_from() {
         for profile in Profile::ALL {
             for seed in 0..200 {
-                let plan = FaultPlan::draw(&mut Random::new(seed), profile, &SHAPE);
-                assert_eq!(plan, FaultPlan::draw(&mut Random::new(seed), profile, &SHAPE));
+                let plan = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE);
+                assert_eq!(plan, FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE));
                 assert_eq!(plan.faults.is_empty(), profile == Profile::Calm);
                 let wiped = |planned: &&PlannedFault| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. });
                 assert!(plan.faults.iter().filter(wiped).count() <= 1);

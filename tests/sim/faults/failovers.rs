@@ -11,6 +11,8 @@ use crate::schedule::{MILLI, Micros};
 
 /// The duration of a round: the minimum and the random spread.
 const ROUND: (Micros, Micros) = (500 * MILLI, 500 * MILLI);
+/// The longest time for which a member's requests do not arrive around a failure.
+const LOSS_MAX: Micros = 80 * MILLI;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
@@ -58,7 +60,21 @@ fn round(
             Fault::Break { one: failing, other: random.below(shape.servers) },
         );
     }
-    let fault = match random.below(5) {
+    for node in (0..shape.servers).filter(|node| *node != failing) {
+        // The requests that this member forwards are lost, and it must repeat them.
+        if random.chance(50) {
+            plan(
+                fails_at - 1 - random.bits() % LOSS_MAX,
+                fails_at + MILLI,
+                Fault::OneWay { from: 1 << node, to: 1 << failing },
+            );
+        }
+        // Its frontends pass on requests before they learn of the failure.
+        if random.chance(30) {
+            plan(fails_at - MILLI, fails_at + random.bits() % LOSS_MAX, Fault::Stall { node, role: "replica" });
+        }
+    }
+    let fault = match random.below(6) {
         // The leader cannot commit its proposals in time for a handover.
         4 => {
             for node in (0..shape.servers).filter(|node| *node != failing) {

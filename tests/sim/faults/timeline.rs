@@ -1,5 +1,6 @@
 //! Tells the checks when some nodes were free of faults. Limits on time apply only then.
 
+use super::leader::LeaderFault;
 use super::{Fault, FaultPlan, PlannedFault};
 use crate::disk;
 use crate::network::{NodeSet, contains};
@@ -12,6 +13,20 @@ impl FaultPlan {
     /// Returns whether these nodes, and the links between them, feel no fault from `from` to `to`.
     pub fn is_undisturbed(&self, nodes: NodeSet, from: Micros, to: Micros) -> bool {
         self.disturbed_until(nodes, to) <= from
+    }
+
+    /// Returns the same, apart from the faults that are `ignored`.
+    pub fn is_undisturbed_but(
+        &self,
+        ignored: impl Fn(&Fault) -> bool,
+        nodes: NodeSet,
+        from: Micros,
+        to: Micros,
+    ) -> bool {
+        let is_felt = |planned: &PlannedFault| {
+            planned.begin <= to && planned.felt_until() > from && planned.fault.disturbs(nodes)
+        };
+        self.faults.iter().all(|planned| !is_felt(planned) || ignored(&planned.fault))
     }
 
     /// Returns until when these nodes feel the faults that have begun by `now`.
@@ -28,6 +43,12 @@ impl FaultPlan {
         })
     }
 
+    /// Returns the servers whose disks may have failed by `now`.
+    pub fn failed_disks(&self, now: Micros) -> NodeSet {
+        let begun = self.faults.iter().filter(|planned| planned.begin <= now);
+        begun.fold(0, |nodes, planned| nodes | planned.fault.failing_disks())
+    }
+
     /// Returns whether any fault is of the kind that `matches` selects.
     pub fn has(&self, matches: impl Fn(&Fault) -> bool) -> bool {
         self.faults.iter().any(|planned| matches(&planned.fault))
@@ -37,7 +58,9 @@ impl FaultPlan {
 impl PlannedFault {
     fn felt_until(&self) -> Micros {
         match self.fault {
-            Fault::SlowDisk { .. } => self.end + disk::LATENCY_MAX,
+            Fault::SlowDisk { .. } | Fault::OnLeader { fault: LeaderFault::SlowDisk(_), .. } => {
+                self.end + disk::LATENCY_MAX
+            }
             _ if self.fault.is_instant() => self.begin + AFTERMATH,
             _ => self.end + AFTERMATH,
         }
@@ -59,6 +82,7 @@ impl Fault {
             | Self::SlowDisk { node, .. }
             | Self::FailingSync { node, .. }
             | Self::FailingWrite { node, .. }
+            | Self::FailingCall { node, .. }
             | Self::FullDisk { node } => contains(nodes, node),
             Self::StaleDns { node: one, target: other }
             | Self::SlowLink { from: one, to: other, .. }
@@ -66,6 +90,7 @@ impl Fault {
             Self::OneWay { from: one, to: other } | Self::Partition { one, other } => {
                 one & nodes != 0 && other & nodes != 0
             }
+            Self::OnLeader { servers, .. } => nodes & ((1 << servers) - 1) != 0,
             Self::Disaster { .. } => true,
             Self::Loss { .. } | Self::WallJump { .. } | Self::Drift { .. } => false,
         }

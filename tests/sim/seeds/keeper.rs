@@ -32,5 +32,5 @@ fn a_move_that_loses_the_extensions_is_found() {
 
 #[test]
 fn a_recursive_delete_that_leaves_znodes_behind_is_found() {
-    is_found(ProxyBug::RemovesPartly, Profile::Calm, 8, "effects");
+    is_found(ProxyBug::RemovesPartly, Profile::Calm, 2, "effects");
 }

@@ -29,18 +29,18 @@ fn injected_bugs_are_detected() {
     let blind = ClientBug::Session(InjectedClientBug::RepeatsBlindly);
     let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
     for (recipe, mistake, known_seed) in [
-        (Recipe::Lock, blind, 10),
+        (Recipe::Lock, blind, 60),
         (Recipe::Lock, wrong_watch, 3),
-        (Recipe::Lock, ClientBug::NoFencing, 40),
-        (Recipe::Election, blind, 10),
+        (Recipe::Lock, ClientBug::NoFencing, 37),
+        (Recipe::Election, blind, 60),
         (Recipe::Election, wrong_watch, 3),
-        (Recipe::Semaphore, blind, 7),
+        (Recipe::Semaphore, blind, 2),
         (Recipe::Counter, blind, 3),
         (Recipe::Queue, blind, 2),
         (Recipe::Topic, blind, 5),
         (Recipe::Topic, wrong_watch, 1),
         (Recipe::Barrier, wrong_watch, 1),
-        (Recipe::Cache, ClientBug::TornRead, 2),
+        (Recipe::Cache, ClientBug::TornRead, 7),
         (Recipe::Candidate, blind, 3),
     ] {
         // A request is repeated only if its reply is lost, which frequent elections make likely.

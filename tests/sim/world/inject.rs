@@ -33,11 +33,18 @@ impl<N: Node> Machine<N> {
 
 impl<N: Node> World<N> {
     pub(super) fn fault_begins(&mut self, index: usize) {
+        if let Fault::OnLeader { servers, fault } = self.plan.faults[index].fault {
+            let leads = |node: &NodeId| self.machines[*node].node.as_ref().is_some_and(N::leads);
+            let leader = (0..servers).find(leads).unwrap_or(servers - 1);
+            self.plan.faults[index].fault = fault.aim(leader, servers);
+            self.reports.push_back((leader, CheckerInput::Aimed(index, fault.aim(leader, servers))));
+        }
         let planned = &self.plan.faults[index];
         let (now, fault) = (self.schedule.now(), planned.fault.clone());
         self.trace.mark(now, &fault);
         self.trace.note(Detail::Notes, now, None, || format!("FAULT {fault}"));
         match fault {
+            Fault::OnLeader { .. } => unreachable!("it has been aimed"),
             Fault::Crash { node, when, .. } => self.plan_crash(index, node, when),
             Fault::Pause { node } => self.machines[node].paused += 1,
             Fault::Stall { node, .. }
@@ -51,6 +58,7 @@ impl<N: Node> World<N> {
             Fault::Damage { node, damage } => {
                 let files = self.machines[node].change_files(|disk| damage.apply(disk));
                 self.trace.note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
+                self.tell_process(node, &fault, true);
             }
             Fault::Disaster { servers, remedy } => (0..servers).for_each(|node| self.strike(node, remedy)),
             Fault::OneWay { from, to } => self.network.cut(from, to),
@@ -74,6 +82,7 @@ impl<N: Node> World<N> {
             Fault::FailingWrite { node, skip } => {
                 self.machines[node].disk.mem().fail(Call::Write, skip, 1, io::ErrorKind::Other);
             }
+            Fault::FailingCall { node, calls } => self.machines[node].disk.set_failing(Some(calls)),
             Fault::FullDisk { node } => {
                 self.machines[node].full += 1;
                 self.machines[node].disk.mem().set_free(Some(0));
@@ -89,6 +98,7 @@ impl<N: Node> World<N> {
         self.trace.mark(now, &(index, &fault));
         self.trace.note(Detail::Notes, now, None, || format!("over  {fault}"));
         match fault {
+            Fault::OnLeader { .. } => unreachable!("it was aimed when it began"),
             Fault::Crash { node, .. } => self.crash_ends(index, node),
             Fault::Pause { node } => self.pause_ends(node),
             Fault::Stall { node, .. }
@@ -117,6 +127,7 @@ impl<N: Node> World<N> {
             Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => {
                 self.machines[node].disk.mem().clear_faults()
             }
+            Fault::FailingCall { node, .. } => self.machines[node].disk.set_failing(None),
             Fault::FullDisk { node } => {
                 let slot = &mut self.machines[node];
                 slot.full -= 1;
@@ -217,7 +228,7 @@ impl<N: Node> World<N> {
         if self.machines[node].paused > 0 {
             return;
         }
-        self.streams.host_mut(node).held_len = 0;
+        self.streams.open_windows(node);
         let held = std::mem::take(&mut self.machines[node].held);
         for event in held {
             // If the node crashes on one of these events, the rest are dropped.

@@ -160,7 +160,7 @@ impl LearnerTransfers {
                 return Progress::CorruptTree;
             } else if step.done {
                 break;
-            } else if encoder.bytes().len() >= PIECE_BYTES {
+            } else if encoder.bytes().len() >= runtime::work::slice_len(PIECE_BYTES) {
                 member.connections.send_raw(link, Bytes::copy_from_slice(encoder.bytes()));
                 encoder.clear();
                 self.snapshot = Some(OutgoingSnapshot { sent_at: member.clock(), ..outgoing });

@@ -1,4 +1,4 @@
-//! Checks that a server closes a connection only for a reason, and accepts no more than its limits allow.
+//! Checks that a server closes a connection only for a reason.
 //!
 //! A follower also keeps its connections through an election, except in the cases that `docs/reference/ensembles.md` lists. Whether
 //! one applies is known only after the election.
@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 
 use super::{Route, SessionRecord};
+use crate::check::history::Entry;
 use crate::check::roles::Role;
 use crate::check::{Facts, ms};
-use crate::model::Session;
-use crate::model::wire::encode::Handshake;
+use crate::model::{Session, Zxid};
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::{MILLI, Micros};
 
 /// The most time between a member's change of role and the closes that it causes, apart from the network's latency.
-const CLOSE_TIME: Micros = 200 * MILLI;
+pub const CLOSE_TIME: Micros = 200 * MILLI;
 
 /// A connection that has ended.
 #[derive(Clone, Copy, Debug)]
@@ -29,96 +29,50 @@ pub struct Summary {
     pub lost_at: Option<Micros>,
     /// When the oldest request without a reply was sent.
     pub waiting_since: Option<Micros>,
+    /// When its client sent the last handshake that has no answer. That can still take the session away.
+    pub contested_at: Option<Micros>,
 }
 
-/// The connections that have ended.
-#[derive(Default)]
-pub struct Closures {
-    served: Vec<Summary>,
-    /// Those whose handshake got no answer, each with the time of its end.
-    unanswered: Vec<(Route, Handshake, Micros)>,
-}
-
-impl Closures {
-    /// Adds a connection.
-    pub fn add(&mut self, summary: Summary) {
-        self.served.push(summary);
-    }
-
-    /// Adds a connection that the other side has closed at the time `at`, instead of answering its handshake.
-    pub fn add_unanswered(&mut self, route: Route, handshake: Handshake, at: Micros) {
-        self.unanswered.push((route, handshake, at));
-    }
-
-    /// Checks all connections.
-    ///
-    /// # Errors
-    /// If one was closed without a reason, or exceeded a limit.
-    pub fn check(&self, sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) -> Result<(), String> {
-        for (route, handshake, at) in &self.unanswered {
-            let may_be_ending =
-                sessions.get(&handshake.session).is_some_and(|it| it.lifetime.may_have_ended_at(*at, facts));
-            if !may_be_ending && !may_turn_away(*route, handshake, *at, facts) {
-                let Route { conn, client, .. } = route;
-                return Err(format!(
-                    "admission: a healthy server has turned c{} of n{client} away at {}",
-                    conn.0,
-                    ms(*at)
-                ));
-            }
-        }
-        for summary in &self.served {
-            self.check_limits(summary, facts)?;
-            let Some(at) = summary.lost_at else { continue };
-            let lifetime = &sessions[&summary.session].lifetime;
-            let Route { conn, client, server, .. } = summary.route;
-            let (check, is_excused) = match server {
-                Some(member) => ("kept connections", summary.is_excused(member, at, lifetime.timeout(), facts)),
-                None => ("seamless", !facts.rules.is_seamless),
-            };
-            if !is_excused && !lifetime.may_have_ended_at(at, facts) {
-                return Err(format!("{check}: n{client} has lost c{} at {} without a reason", conn.0, ms(at)));
-            }
-        }
-        Ok(())
-    }
-
-    fn check_limits(&self, summary: &Summary, facts: Facts<'_>) -> Result<(), String> {
-        let (Route { client, server: Some(server), .. }, (granted_at, _)) = (summary.route, summary.served) else {
-            return Ok(());
+/// Checks the connections that have ended.
+///
+/// # Errors
+/// If one was closed without a reason.
+pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) -> Result<(), String> {
+    for summary in served {
+        let Some(at) = summary.lost_at else { continue };
+        let lifetime = &sessions[&summary.session].lifetime;
+        let Route { conn, client, server, .. } = summary.route;
+        let (check, is_excused) = match server {
+            Some(member) => ("kept connections", summary.is_excused(member, at, lifetime.shortest_timeout(), facts)),
+            None => ("seamless", !facts.rules.is_seamless),
         };
-        let service = facts.rules.service;
-        for (limit, only) in [(service.connections, None), (service.connections_per_client, Some(client))] {
-            let Some(limit) = limit else { continue };
-            let is_counted = |other: &&Summary| {
-                let is_open = (other.served.0..other.served.1).contains(&granted_at);
-                is_open && other.route.server == Some(server) && only.is_none_or(|client| other.route.client == client)
-            };
-            if self.served.iter().filter(is_counted).count() as u64 > limit {
-                return Err(format!("connection limit: n{server} serves more than {limit} at {}", ms(granted_at)));
-            }
+        let may_have_lost_session = summary.may_be_overtaken(at, facts) || lifetime.may_have_ended_at(at, facts);
+        if !is_excused && !may_have_lost_session && !summary.has_met_late_write(at, facts) {
+            return Err(format!("{check}: n{client} has lost c{} at {} without a reason", conn.0, ms(at)));
         }
-        Ok(())
     }
-}
-
-/// Returns whether a fault, an election, a limit or a lag allows a server to close a connection without a session.
-fn may_turn_away(route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
-    let Facts { now, rules, history, roles } = facts;
-    let margin = CLOSE_TIME + 4 * rules.latency_max;
-    let (from, to) = (route.dialed_at.saturating_sub(margin), at + margin);
-    let is_steady = (0..rules.servers).all(|member| roles.steady_epoch(member, from, to).is_some());
-    let is_healthy =
-        to <= now && is_steady && rules.plan.is_undisturbed(NodeSet::MAX, from, to) && !rules.may_fill_disk;
-    let service = rules.service;
-    let is_limited = service.connections.or(service.connections_per_client).is_some();
-    let may_have_too_many_sessions = handshake.session == 0 && service.sessions.is_some();
-    let may_be_behind =
-        history.get(handshake.seen).is_none_or(|seen| seen.proposal.at > from || !history.is_committed(seen.zxid()));
-    route.server.is_none() || !is_healthy || is_limited || may_have_too_many_sessions || may_be_behind
+    Ok(())
 }
 
 impl Summary {
+    /// Returns whether an earlier handshake may have reached the leader at about the time `at`.
+    fn may_be_overtaken(&self, at: Micros, Facts { rules, roles, .. }: Facts<'_>) -> bool {
+        self.contested_at.is_some_and(|sent_at| {
+            let due = sent_at + CLOSE_TIME + 4 * rules.latency_max;
+            let is_steady = |member| roles.steady_epoch(member, sent_at, due).is_some();
+            let is_prompt = rules.plan.is_undisturbed(NodeSet::MAX, sent_at, due) && (0..rules.servers).all(is_steady);
+            at <= due || !is_prompt || self.route.server.is_none()
+        })
+    }
+
+    /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. Its member
+    /// cannot tell that refusal from the reply to a request with the same xid.
+    fn has_met_late_write(&self, at: Micros, Facts { history, .. }: Facts<'_>) -> bool {
+        let is_late_write = |entry: &Entry| entry.txn.is_late_write && entry.txn.stamp.session == self.session;
+        let is_meanwhile = |entry: &&Entry| (self.route.dialed_at..=at).contains(&entry.proposal.at);
+        self.waiting_since.is_some() && history.between(0, Zxid::MAX).filter(is_meanwhile).any(is_late_write)
+    }
+
     /// Returns whether a fault or an election allows `member` to close the connection at the time `at`.
     fn is_excused(
         &self,

@@ -11,21 +11,28 @@ use super::expiry::Contact;
 use super::replies::Reply;
 use super::watcher::{Event, Watcher};
 use super::{Route, SessionRecord};
+use crate::check::event::ProxyEvent;
 use crate::check::progress::STEADY;
+use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
+use crate::faults::Fault;
 use crate::model::acl::Rights;
-use crate::model::request::{Dialect, Request};
+use crate::model::request::{Action, Dialect, Op, Request};
 use crate::model::wire::decode::decode_request;
 use crate::model::wire::replies::{decode_event, decode_results};
 use crate::model::wire::{self, AUTH_XID, NOTIFICATION_XID};
 use crate::model::{Session, Zxid};
-use crate::network::NodeSet;
-use crate::schedule::{Micros, SECOND};
+use crate::network::{NodeId, NodeSet};
+use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The longest time for which a healthy ensemble may let a connection wait, apart from the network's latency.
 const WAIT_MAX: Micros = SECOND;
 /// The longest time for which a proxy may let it wait while it hides a fault.
 const SEAMLESS_WAIT_MAX: Micros = 2 * SECOND;
+/// The most time between a proxy's decision to move a session and its handshake, apart from the network's latency.
+const DIAL_TIME: Micros = 50 * MILLI;
+/// The length from which a path counts towards the limit on watches. Only a visitor that leaks watches has such paths.
+const COUNTED_PATH_LEN_MIN: usize = 1000;
 
 /// A connection that has a session.
 pub struct Connection {
@@ -45,6 +52,12 @@ pub struct Connection {
     received_at: Micros,
     /// When the client sent something after which the server must close the connection.
     closing_since: Option<Micros>,
+    /// When the last reply arrived.
+    replied_at: Micros,
+    /// The length of the long paths that the client has asked to watch.
+    requested_watch_bytes: usize,
+    /// The length of those that the server has confirmed.
+    confirmed_watch_bytes: usize,
 }
 
 /// A request without a reply.
@@ -82,6 +95,9 @@ impl Connection {
             served: (facts.now, facts.now),
             received_at: facts.now,
             closing_since: None,
+            replied_at: facts.now,
+            requested_watch_bytes: 0,
+            confirmed_watch_bytes: 0,
         }
     }
 
@@ -90,9 +106,29 @@ impl Connection {
         self.session
     }
 
-    /// Returns its watches.
-    pub fn watcher_mut(&mut self) -> &mut Watcher {
-        &mut self.watcher
+    /// Handles what `proxy` does for the connection.
+    ///
+    /// # Errors
+    /// If it moves the session of a client that may be dead. That would renew the session.
+    pub fn on_proxy_event(
+        &mut self,
+        proxy: NodeId,
+        event: ProxyEvent,
+        timeout: Micros,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
+        self.watcher.on_proxy_event(event, facts.history);
+        let ProxyEvent::Moves(member) = event else { return Ok(()) };
+        let Facts { now, rules, .. } = facts;
+        let latest = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
+        let is_silent = self.pending.is_empty() && self.pending_auths == 0;
+        let has_right_clocks = !rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
+        // The handshake may have waited for a member that was not listening yet, or for a lost packet.
+        let is_delayed = !rules.plan.is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
+        if is_silent && now > latest && has_right_clocks && !is_delayed {
+            return Err(format!("expiry: a proxy moves a session that has been silent since {}", ms(self.replied_at)));
+        }
+        Ok(())
     }
 
     /// Records that the server must close the connection.
@@ -101,13 +137,16 @@ impl Connection {
     }
 
     /// Returns what is needed of it after its end. `lost_at` is set if the client has not ended it itself.
-    pub fn summary(&self, lost_at: Option<Micros>) -> Summary {
+    pub fn summary(&self, lost_at: Option<Micros>, record: &SessionRecord, rules: &Rules) -> Summary {
+        let may_exceed_limit =
+            rules.service.watch_bytes.is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
         Summary {
             route: self.route,
             session: self.session,
             served: self.served,
-            lost_at: lost_at.filter(|_| self.closing_since.is_none() && !self.is_read_only),
+            lost_at: lost_at.filter(|_| self.closing_since.is_none() && !self.is_read_only && !may_exceed_limit),
             waiting_since: self.pending.front().map(|pending| pending.sent_at),
+            contested_at: record.open_attempts.last().map(|attempt| attempt.sent_at),
         }
     }
 
@@ -122,7 +161,7 @@ impl Connection {
         facts: Facts<'_>,
     ) -> Result<Option<Session>, String> {
         let (xid, request) = decode_request(frame).ok_or_else(|| format!("harness: unknown request {frame:02x?}"))?;
-        record.lifetime.on_sent(self.route, facts.now);
+        record.lifetime.on_sent(self.route, facts);
         let may_be_long = self.dialect != Dialect::ZooKeeper && matches!(request, Request::MultiRead(_));
         let mut closed = None;
         match &request {
@@ -149,6 +188,7 @@ impl Connection {
         if request == Request::Close {
             record.lifetime.allow_early_end();
         }
+        self.requested_watch_bytes += long_watched_len(&request);
         let request = Rc::new(request);
         self.pending.push_back(Pending {
             xid,
@@ -172,6 +212,7 @@ impl Connection {
         match header.xid {
             AUTH_XID if header.err == 0 && self.pending_auths > 0 => {
                 self.pending_auths -= 1;
+                self.replied_at = facts.now;
                 Ok(())
             }
             NOTIFICATION_XID => {
@@ -282,7 +323,13 @@ impl Connection {
         if !self.is_read_only {
             self.watcher.on_reply(pending, zxid, &results[0], facts.history)?;
         }
+        self.confirmed_watch_bytes += long_watched_len(&pending.request);
+        // The server checks the limit after each turn, in which it may set many watches.
+        if facts.rules.service.watch_bytes.is_some_and(|limit| self.confirmed_watch_bytes > limit * 3 / 2) {
+            return Err(format!("watch limit: the connection watches paths of {} bytes", self.confirmed_watch_bytes));
+        }
         self.replied = zxid;
+        self.replied_at = facts.now;
         self.served.1 = pending.sent_at;
         record.requests.on_answered(pending.index, zxid, is_ordered);
         let server = self.route.server;
@@ -293,5 +340,15 @@ impl Connection {
             has_reached_leader: is_ordered,
         });
         Ok(())
+    }
+}
+
+/// Returns the length of the path that a request watches, if that is long.
+fn long_watched_len(request: &Request) -> usize {
+    match request {
+        Request::One(Op { path, action: Action::Exists { watch: true } }) if path.len() >= COUNTED_PATH_LEN_MIN => {
+            path.len()
+        }
+        _ => 0,
     }
 }

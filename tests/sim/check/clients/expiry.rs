@@ -5,13 +5,15 @@
 //! member within a heartbeat, unless a fault delays that.
 //!
 //! It must expire within a tick after its timeout, which begins again with each fault and each new leader.
+//!
+//! A client may request another timeout when it resumes its session. A leader knows that one if it has learned of a contact since.
 
 use super::Route;
 use crate::check::event::Change;
 use crate::check::history::{Entry, History, Proposal, epoch_of};
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
-use crate::model::{Session, Zxid};
+use crate::model::Zxid;
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 
@@ -27,7 +29,14 @@ const UNREPORTED_MAX: Micros = SECOND;
 /// The times of one session.
 #[derive(Debug, Default)]
 pub struct Lifetime {
+    /// The timeout of its latest connection.
     timeout: Micros,
+    /// When the handshake of that connection was sent.
+    granted_at: Micros,
+    /// The shortest and the longest timeout that it may ever have had.
+    timeouts: Option<(Micros, Micros)>,
+    /// Whether a handshake with another timeout may still reach a leader.
+    is_timeout_contested: bool,
     /// When its client last sent anything.
     last_sent_at: Micros,
     contacts: Vec<Contact>,
@@ -36,6 +45,8 @@ pub struct Lifetime {
     closing_at: Option<Micros>,
     /// The committed transaction that has closed it.
     ended: Option<Zxid>,
+    /// Whether it is local, and has been silent for so long that it must have expired.
+    has_lapsed: bool,
     /// Whether a proxy may renew it, which a move does.
     is_proxied: bool,
     /// Whether its client or an operator has asked to close it, or its client has seen a lost write.
@@ -57,16 +68,29 @@ pub struct Contact {
 
 impl Lifetime {
     /// Records that the client sends something.
-    pub fn on_sent(&mut self, route: Route, now: Micros) {
-        self.last_sent_at = now;
+    pub fn on_sent(&mut self, route: Route, facts: Facts<'_>) {
+        let is_local = !self.was_opened() && !self.contacts.is_empty();
+        let is_overdue = |since| self.check_overdue(since, facts).is_err();
+        self.has_lapsed |= is_local && facts.healthy_since().is_some_and(is_overdue);
+        self.last_sent_at = facts.now;
         self.is_proxied |= route.server.is_none();
     }
 
-    /// Records that a handshake is accepted.
-    pub fn on_granted(&mut self, route: Route, timeout: Micros, sent_at: Micros, now: Micros) {
+    /// Records that a handshake requests a timeout.
+    pub fn on_requested(&mut self, timeout: Micros) {
+        let (shortest, longest) = self.timeouts.unwrap_or((timeout, timeout));
+        self.timeouts = Some((shortest.min(timeout), longest.max(timeout)));
+        self.is_timeout_contested = true;
+    }
+
+    /// Records that a handshake is accepted. It `is_contested` if an earlier one with another timeout has no answer.
+    pub fn on_granted(&mut self, route: Route, timeout: Micros, is_contested: bool, sent_at: Micros, facts: Facts<'_>) {
+        self.on_requested(timeout);
         self.timeout = timeout;
-        self.on_sent(route, now);
-        self.on_contact(Contact { sent_at, answered_at: now, server: route.server, has_reached_leader: true });
+        self.granted_at = sent_at;
+        self.is_timeout_contested = is_contested;
+        self.on_sent(route, facts);
+        self.on_contact(Contact { sent_at, answered_at: facts.now, server: route.server, has_reached_leader: true });
     }
 
     /// Records that a request is answered.
@@ -93,7 +117,9 @@ impl Lifetime {
         let was_open = facts.history.entry(entry.prev).state.session(session).is_some();
         match entry.txn.change {
             Change::OpenSession { timeout_ms } => {
-                self.timeout = timeout_ms as Micros * MILLI;
+                if self.timeouts.is_none() {
+                    self.on_requested(timeout_ms as Micros * MILLI);
+                }
                 self.opened_at = Some(entry.proposal.at);
             }
             Change::CloseSession { is_requested } if was_open => {
@@ -113,24 +139,28 @@ impl Lifetime {
     ///
     /// # Errors
     /// If it should have expired.
-    pub fn check_overdue(&self, session: Session, healthy_since: Micros, facts: Facts<'_>) -> Result<(), String> {
+    pub fn check_overdue(&self, healthy_since: Micros, facts: Facts<'_>) -> Result<(), String> {
         let Facts { now, rules, .. } = facts;
         let silent_since = self.last_sent_at.max(healthy_since).max(self.opened_at.unwrap_or(0));
         // A proxy moves a session only within two thirds of a timeout after its client's last request.
-        let renewal = if self.is_proxied { self.timeout * 2 / 3 } else { 0 };
-        let lifetime = renewal + self.timeout + self.clock_error(facts) + rules.timing.tick;
+        let (_, timeout) = self.timeouts_since(facts.roles.last_change(), |contact| contact.has_reached_leader);
+        let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
+        let lifetime = renewal + timeout + self.clock_error(facts) + rules.timing.tick;
         if now > silent_since + lifetime + report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max {
-            let (silence, timeout) = (ms(now - silent_since), ms(self.timeout));
-            return Err(format!(
-                "expiry: session {session:#x} is open after {silence} of silence, but its timeout is {timeout}"
-            ));
+            let (silence, timeout) = (ms(now - silent_since), ms(timeout));
+            return Err(format!("is open after {silence} of silence, but its timeout is {timeout}"));
         }
         Ok(())
     }
 
-    /// Returns its timeout.
-    pub fn timeout(&self) -> Micros {
+    /// Returns the timeout of its latest connection.
+    pub fn granted_timeout(&self) -> Micros {
         self.timeout
+    }
+
+    /// Returns the shortest timeout that it may have.
+    pub fn shortest_timeout(&self) -> Micros {
+        self.timeouts.map_or(0, |(shortest, _)| shortest)
     }
 
     /// Returns whether a committed transaction has opened it.
@@ -138,9 +168,9 @@ impl Lifetime {
         self.opened_at.is_some()
     }
 
-    /// Returns whether the committed history up to `zxid` closes it.
+    /// Returns whether the committed history up to `zxid` closes it, or it has ended without a transaction.
     pub fn has_ended_by(&self, zxid: Zxid, history: &History) -> bool {
-        self.ended.is_some_and(|ended| ended <= zxid && history.is_committed(ended))
+        self.has_lapsed || self.ended.is_some_and(|ended| ended <= zxid && history.is_committed(ended))
     }
 
     /// Returns whether it may have been ending at the time `at`.
@@ -150,47 +180,67 @@ impl Lifetime {
         let may_end_unlogged =
             facts.rules.service.has_local_sessions || facts.rules.may_fill_disk || !self.was_opened();
         let last = self.contacts.iter().rfind(|contact| contact.answered_at <= at);
-        let is_silent =
-            last.is_none_or(|last| at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.timeout);
+        let is_silent = last.is_none_or(|last| {
+            at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.shortest_timeout()
+        });
         self.may_end_early || is_closing || (may_end_unlogged && is_silent)
     }
 
     /// Returns whether a leader may regard it as expired.
     pub fn may_have_expired(&self, facts: Facts<'_>) -> bool {
-        let may_wait_for_log = facts.healthy_since().is_none_or(|since| facts.now < since + self.timeout);
-        let is_old =
-            self.opened_at.is_none_or(|opened_at| facts.now + self.tolerance(facts) >= opened_at + self.timeout);
+        let may_wait_for_log = facts.healthy_since().is_none_or(|since| facts.now < since + self.longest_timeout());
+        let is_old = self
+            .opened_at
+            .is_none_or(|opened_at| facts.now + self.tolerance(facts) >= opened_at + self.shortest_timeout());
         self.may_have_ended_at(facts.now, facts) || (may_wait_for_log && is_old)
     }
 
     fn check_early(&self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
         let Proposal { at, term_began, .. } = entry.proposal;
         let earlier = || self.contacts.iter().rev().filter(|contact| contact.answered_at <= at);
-        let known = earlier().find(|contact| contact.has_reached_leader || is_reported(contact, entry, facts));
+        let known = earlier().find(|contact| is_known(contact, entry, facts));
         let known_at = known.map_or(0, |contact| contact.sent_at).max(term_began).max(self.opened_at.unwrap_or(0));
-        let old = earlier().find(|contact| contact.answered_at + UNREPORTED_MAX + self.timeout / 20 <= at);
+        let old = earlier().find(|contact| contact.answered_at + UNREPORTED_MAX + self.longest_timeout() / 20 <= at);
         let silent_since = known_at.max(old.map_or(0, |contact| contact.sent_at).saturating_sub(UNREPORTED_MAX));
-        if at + self.tolerance(facts) < silent_since + self.timeout {
-            let (silence, timeout) = (ms(at - silent_since), ms(self.timeout));
+        let was_known = |contact: &Contact| contact.answered_at <= at && is_known(contact, entry, facts);
+        let (timeout, _) = self.timeouts_since(term_began, was_known);
+        if at + self.tolerance(facts) < silent_since + timeout {
+            let (silence, timeout) = (ms(at - silent_since), ms(timeout));
             return Err(format!("expires at {} after {silence} of silence, but its timeout is {timeout}", ms(at)));
         }
         Ok(())
     }
 
+    /// Returns the shortest and the longest timeout that a leader may apply, if it has served since the time `since`.
+    fn timeouts_since(&self, since: Micros, is_known: impl Fn(&Contact) -> bool) -> (Micros, Micros) {
+        let mut contacts = self.contacts.iter().filter(|contact| contact.sent_at >= since.max(self.granted_at));
+        if !self.is_timeout_contested && contacts.any(is_known) {
+            return (self.timeout, self.timeout);
+        }
+        (self.shortest_timeout(), self.longest_timeout())
+    }
+
+    fn longest_timeout(&self) -> Micros {
+        self.timeouts.map_or(0, |(_, longest)| longest)
+    }
+
     /// Returns how much too early it may expire although the leader knows its last contact.
     fn tolerance(&self, facts: Facts<'_>) -> Micros {
-        self.timeout / REPORTS_PER_TIMEOUT + self.clock_error(facts) + TURN_TIME
+        self.longest_timeout() / REPORTS_PER_TIMEOUT + self.clock_error(facts) + TURN_TIME
     }
 
     /// Returns how far a server's clock may be off within a timeout.
     fn clock_error(&self, facts: Facts<'_>) -> Micros {
         let drifts = facts.rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
-        self.timeout / if drifts { 8 } else { 1000 }
+        self.longest_timeout() / if drifts { 8 } else { 1000 }
     }
 }
 
 /// Returns whether the leader that has proposed `entry` must have learned of a contact by then.
-fn is_reported(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
+fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
+    if contact.has_reached_leader {
+        return true;
+    }
     let Facts { rules, roles, .. } = facts;
     let (from, to) = (contact.sent_at, contact.answered_at + report_time(facts));
     let is_in_term =
@@ -199,7 +249,18 @@ fn is_reported(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
         Some(member) => (1 << member | 1 << entry.proposal.leader, is_in_term(member)),
         None => (rules.all_servers(), (0..rules.servers).all(is_in_term)),
     };
-    to <= entry.proposal.at && is_steady && rules.plan.is_undisturbed(members, from, to)
+    // A leader that has stalled waits for the reports before it expires a session.
+    let leader = entry.proposal.leader;
+    let is_on_learner = contact.server.is_some_and(|member| member != leader);
+    let is_made_up_for = |fault: &Fault| {
+        is_on_learner && matches!(fault, Fault::Stall { node, role: "replica" | "link" } if *node == leader)
+    };
+    let stays_in_term = |member| roles.steady_epoch(member, from, entry.proposal.at).is_some();
+    let is_only_stalled = || {
+        contact.server.is_some_and(stays_in_term)
+            && rules.plan.is_undisturbed_but(is_made_up_for, members, from, entry.proposal.at)
+    };
+    to <= entry.proposal.at && is_steady && (rules.plan.is_undisturbed(members, from, to) || is_only_stalled())
 }
 
 /// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the answer.

@@ -8,8 +8,10 @@ use proto::record::ConnectResponse;
 use super::connection::Connection;
 use super::{Route, SessionRecord};
 use crate::check::Facts;
+use crate::check::roles::Role;
 use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
+use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 
@@ -21,7 +23,8 @@ const TIMEOUT_TICKS: (Micros, Micros) = (2, 20);
 pub struct Attempt {
     /// The handshake.
     pub handshake: Handshake,
-    sent_at: Micros,
+    /// When it was sent.
+    pub sent_at: Micros,
     /// The last transaction that was committed at that time.
     committed: Zxid,
 }
@@ -29,8 +32,9 @@ pub struct Attempt {
 impl SessionRecord {
     /// Records an attempt to resume the session with its password. Returns its previous connection.
     pub(super) fn on_resume(&mut self, route: Route, handshake: &Handshake, facts: Facts<'_>) -> Option<StreamId> {
-        self.open_attempts += 1;
-        self.lifetime.on_sent(route, facts.now);
+        self.open_attempts.push(Attempt::new(*handshake, facts));
+        self.lifetime.on_sent(route, facts);
+        self.lifetime.on_requested(granted_timeout(handshake, facts));
         if !facts.history.is_committed(handshake.seen) {
             self.lifetime.allow_early_end();
         }
@@ -61,10 +65,10 @@ impl Attempt {
         let mut resumed =
             sessions.get_mut(&self.handshake.session).filter(|it| it.password == Some(self.handshake.password));
         if let Some(record) = &mut resumed {
-            record.open_attempts -= 1;
+            record.open_attempts.pop();
         }
         if response.session_id == 0 {
-            return self.check_refusal(resumed.map(|record| &*record), facts).map(|()| None).map_err(describe);
+            return self.check_refusal(resumed.map(|record| &*record), route, facts).map(|()| None).map_err(describe);
         }
         let is_password_right = resumed.is_some();
         let session = response.session_id as Session;
@@ -72,24 +76,32 @@ impl Attempt {
         self.check_terms(&response, facts).map_err(describe)?;
         if self.handshake.session == 0 {
             self.check_new(record, &response, facts).map_err(describe)?;
+            record.home = route.server;
         } else {
             self.check_resumed(record, session, is_password_right, facts).map_err(describe)?;
+            if !record.lifetime.was_opened() && record.home != route.server {
+                return Err(describe("sessions: another server resumes a local session"));
+            }
         }
         record.password = response.password.and_then(|password| password.try_into().ok());
         record.conn = Some(route.conn);
-        record.lifetime.on_granted(route, response.timeout_ms as Micros * MILLI, self.sent_at, facts.now);
-        Ok(Some(Connection::new(route, session, self.handshake.seen, response.read_only == Some(true), facts)))
+        let is_contested = record.open_attempts.iter().any(|it| it.handshake.timeout_ms != self.handshake.timeout_ms);
+        record.lifetime.on_granted(route, granted_timeout(&self.handshake, facts), is_contested, self.sent_at, facts);
+        let is_read_only = response.read_only == Some(true);
+        // A new session may begin in a history that lacks what its client has seen.
+        let seen = if is_read_only { self.handshake.seen } else { facts.history.last_upto(self.handshake.seen) };
+        Ok(Some(Connection::new(route, session, seen, is_read_only, facts)))
     }
 
     fn check_terms(&self, response: &ConnectResponse<'_>, facts: Facts<'_>) -> Result<(), &'static str> {
-        let tick = facts.rules.timing.tick;
-        let timeout =
-            (self.handshake.timeout_ms as Micros * MILLI).clamp(TIMEOUT_TICKS.0 * tick, TIMEOUT_TICKS.1 * tick);
-        if response.timeout_ms as Micros * MILLI != timeout {
+        if response.timeout_ms as Micros * MILLI != granted_timeout(&self.handshake, facts) {
             return Err("sessions: the timeout is not the nearest one within the limits");
         }
-        if response.read_only == Some(true) && !self.handshake.accepts_read_only {
+        if response.read_only == Some(true) && self.handshake.accepts_read_only != Some(true) {
             return Err("read-only: the client has not asked for that mode");
+        }
+        if response.read_only.is_some() != self.handshake.accepts_read_only.is_some() {
+            return Err("dialect: the answer has the field readOnly exactly if the request has");
         }
         Ok(())
     }
@@ -130,19 +142,28 @@ impl Attempt {
     }
 
     /// `record` is the session, if the client has its password.
-    fn check_refusal(&self, record: Option<&SessionRecord>, facts: Facts<'_>) -> Result<(), &'static str> {
+    fn check_refusal(
+        &self,
+        record: Option<&SessionRecord>,
+        route: Route,
+        facts: Facts<'_>,
+    ) -> Result<(), &'static str> {
         if self.handshake.session == 0 {
             return Err("sessions: a new session is reported as expired");
         }
         let Some(record) = record else { return Ok(()) };
         let is_open = |zxid| facts.history.entry(zxid).state.session(self.handshake.session).is_some();
-        // A deposed leader does not know the later sessions. It turns their clients away only if they have seen a later zxid.
-        let may_be_unknown = |member| {
-            facts.roles.at(member, self.sent_at).epoch().is_some_and(|epoch| {
-                epoch < facts.roles.newest_epoch() && !is_open(facts.history.last_upto(Zxid::from(epoch + 1) << 32))
-            })
+        let has_no_leader = |member: &NodeId| {
+            matches!(facts.roles.current(*member), Role::Idle | Role::Loading)
+                && facts.roles.last_change_of(*member) <= self.sent_at
         };
-        if (0..facts.rules.servers).any(may_be_unknown) {
+        // A read-only member takes a session that it does not know for a local one.
+        let may_be_read_only = facts.rules.service.has_read_only_mode && self.handshake.accepts_read_only == Some(true);
+        if let Some(member) = route.server.filter(|member| may_be_read_only && has_no_leader(member)) {
+            let state = facts.history.get(facts.history.applied_by(member)).map(|entry| &entry.state);
+            if state.is_some_and(|state| state.session(self.handshake.session).is_some()) {
+                return Err("read-only: a member without a leader reports a session as expired");
+            }
             return Ok(());
         }
         if is_open(self.committed) && is_open(facts.history.last()) && !record.lifetime.may_have_expired(facts) {
@@ -150,4 +171,10 @@ impl Attempt {
         }
         Ok(())
     }
+}
+
+/// Returns the timeout within the servers' limits that is nearest to the requested one.
+fn granted_timeout(handshake: &Handshake, facts: Facts<'_>) -> Micros {
+    let tick = facts.rules.timing.tick;
+    (handshake.timeout_ms as Micros * MILLI).clamp(TIMEOUT_TICKS.0 * tick, TIMEOUT_TICKS.1 * tick)
 }

@@ -57,7 +57,8 @@ impl Reply<'_> {
             return self.check_success(entry, facts);
         }
         let is_refused = match self.results {
-            [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk,
+            // A server that cannot prepare its next segment for any reason rejects writes.
+            [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk || facts.rules.plan.failed_disks(facts.now) != 0,
             [Err(SESSION_EXPIRED)] => record.lifetime.may_have_expired(facts),
             _ => false,
         };

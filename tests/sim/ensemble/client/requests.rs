@@ -8,14 +8,14 @@ use proto::record::Stat;
 use support::random::Random;
 use support::wire::code::{NO_NODE, NODE_EXISTS};
 
-use super::workload::Workload;
+use super::workload::{Focus, Workload};
 use crate::ensemble::Setup;
 use crate::model::acl::{self, Acl, AclEntry, User};
 use crate::model::limits::{QUOTA_LIMITS, QUOTA_ROOT, QUOTA_USAGE, quota_path};
 use crate::model::request::{
     ANY_VERSION, Action, Create, Dialect, ListForm, Mode, Op, OpResult, Output, Request, WatchSelector,
 };
-use crate::model::{Data, Path, ancestry, join};
+use crate::model::{Data, Path, ancestry, join, split};
 
 /// The root of the nested znodes.
 pub const NESTED: &str = "/t";
@@ -23,8 +23,10 @@ pub const NESTED: &str = "/t";
 pub const BRANCH: &str = "/t/a";
 /// The root of the znodes that may have a quota.
 const LIMITED: &str = "/q";
+/// The names of the znodes below those.
+const NAMES: [&str; 2] = ["a", "b"];
 
-/// The kinds of requests, each with its default frequency.
+/// The kinds of requests in their order, each with its default frequency.
 pub const KINDS: [(Kind, u32); 17] = [
     (Kind::Create, 14),
     (Kind::CreateWithAncestors, 6),
@@ -87,12 +89,15 @@ pub struct Requests {
     pub dialect: Dialect,
     /// The number of reads after which a multiRead takes another turn.
     slice_reads: usize,
+    /// Whether sliced work is slow. The longest multiReads would then take seconds.
+    has_slow_work: bool,
     writes_large_values: bool,
     /// How many more values of the current request may be large.
     large_values_left: usize,
     /// The znodes that the client believes to exist, each with the last stat that it has seen.
     stats: BTreeMap<Path, Stat>,
     last_ephemeral: Option<Path>,
+    last_path: Option<Path>,
 }
 
 /// Whole requests.
@@ -103,10 +108,12 @@ impl Requests {
             workload: setup.workload.clone(),
             dialect: Dialect::ZooKeeper,
             slice_reads: (SLICE_READS >> setup.deployment.limits.slice_halvings).max(2),
+            has_slow_work: setup.has_slow_work,
             writes_large_values: random.chance(setup.workload.large_writer_percent),
             large_values_left: 0,
             stats: BTreeMap::new(),
             last_ephemeral: None,
+            last_path: None,
             random,
         }
     }
@@ -139,7 +146,12 @@ impl Requests {
     /// Chooses a request of one kind.
     pub fn choose_of(&mut self, kind: Kind) -> Request {
         self.large_values_left = if self.writes_large_values { 2 } else { 0 };
-        let path = if matches!(kind, Kind::Create | Kind::CreateWithAncestors) { self.any_path() } else { self.path() };
+        let path = match self.nearby_path() {
+            Some(path) => path,
+            None if matches!(kind, Kind::Create | Kind::CreateWithAncestors) => self.any_path(),
+            None => self.path(),
+        };
+        self.last_path = Some(path.clone());
         let watch = self.random.chance(self.workload.watch_percent);
         Request::One(match kind {
             Kind::Create => self.create(&path),
@@ -207,7 +219,9 @@ impl Requests {
     /// Does what `setquota`, `delquota` and `listquota` do.
     fn quota(&mut self) -> Request {
         let (bytes, count) = (self.random.pick(&[-1, 300, 1000, 6000]), self.random.pick(&[-1, 2, 3, 5]));
-        let limits = format!("count=-1,bytes=-1=;byteHardLimit={bytes};countHardLimit={count}");
+        // A soft quota only causes a warning.
+        let soft = self.random.pick(&[-1, 1]);
+        let limits = format!("count={soft},bytes={soft}=;byteHardLimit={bytes};countHardLimit={count}");
         let paths = [
             format!("{QUOTA_ROOT}{LIMITED}").into(),
             quota_path(LIMITED, QUOTA_LIMITS),
@@ -248,17 +262,22 @@ impl Requests {
                 3 => Action::Exists { watch: false },
                 _ => Action::GetChildren { watch: false, form: self.list_form() },
             };
-            Op::new(&self.path(), action)
+            let path = self.path();
+            let lists = matches!(action, Action::GetChildren { .. });
+            Op::new(if lists && self.random.chance(50) { split(&path).0 } else { &path }, action)
         };
         let ops: Vec<Op> = (0..count).map(choose_op).collect();
         let padding = std::iter::repeat_n(Op::new("/-", Action::GetData { watch: false }), self.slice_reads);
         let repeated = |times: usize| ops.iter().cycle().take(times * count).cloned().collect();
-        Request::MultiRead(match self.random.weighted(&[20, 8, 8, u32::from(has_extensions)]) {
-            0 => repeated(1),
-            1 => repeated(4),
-            2 => padding.chain(ops.iter().cloned()).collect(),
-            _ => repeated(self.random.pick(&[60, 60, 200])),
-        })
+        let short_weight = if self.workload.focus == Focus::Scans { 2 } else { 20 };
+        Request::MultiRead(
+            match self.random.weighted(&[short_weight, 8, 8, u32::from(has_extensions && !self.has_slow_work)]) {
+                0 => repeated(1),
+                1 => repeated(self.random.pick(&[4, 12])),
+                2 => padding.chain(ops.iter().cloned()).collect(),
+                _ => repeated(self.random.pick(&[60, 60, 200])),
+            },
+        )
     }
 }
 
@@ -319,6 +338,17 @@ impl Requests {
         known.filter(|_| self.random.chance(70)).unwrap_or(any)
     }
 
+    /// Chooses the previous request's znode, its parent or its child, in some cases.
+    fn nearby_path(&mut self) -> Option<Path> {
+        let last = self.last_path.take().filter(|_| self.random.chance(self.workload.locality_percent))?;
+        let depth = last.matches('/').count();
+        Some(match self.random.below(4) {
+            0 if depth > 1 => split(&last).0.into(),
+            1 if depth < 3 => join(&last, self.random.pick(&NAMES)),
+            _ => last,
+        })
+    }
+
     fn any_path(&mut self) -> Path {
         let (root, depth_max) = match self.random.weighted(&self.workload.path_weights) {
             0 => return format!("/p{}", self.random.below(self.workload.flat_paths)).into(),
@@ -326,7 +356,9 @@ impl Requests {
             _ => (LIMITED, 2),
         };
         let depth = self.random.weighted(&[2, 4, 3, 1][..=depth_max]);
-        (0..depth).fold(root.into(), |parent, _| join(&parent, self.random.pick(&["a", "b"])))
+        let path: Path = (0..depth).fold(root.into(), |parent, _| join(&parent, self.random.pick(&NAMES)));
+        // This is a sibling, although its path starts with that of the other znode.
+        if self.random.chance(8) { format!("{path}x").into() } else { path }
     }
 
     fn or_root<'p>(&mut self, path: &'p str) -> &'p str {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use proto::record::{ControlRequest, NO_MEMBER};
 use support::random::Random;
 
-use super::requests::KINDS;
+use super::requests::{KINDS, Kind};
 use crate::ensemble::{PORT_SHIFT, line, shifted_line};
 use crate::faults::{Profile, some_of};
 use crate::model::Session;
@@ -15,18 +15,37 @@ use crate::schedule::{MILLI, Micros};
 
 /// The number of most recently opened sessions among which one is chosen.
 const RECENT_SESSIONS: usize = 4;
+/// Each focus with its relative frequency.
+const FOCUSES: [(Focus, u32); 6] = [
+    (Focus::Everything, 2),
+    (Focus::Watches, 2),
+    (Focus::Access, 2),
+    (Focus::Sessions, 2),
+    (Focus::Limits, 2),
+    (Focus::Scans, 2),
+];
 
 /// The behaviour of all clients with random requests.
 #[derive(Clone, Debug)]
 pub struct Workload {
+    /// What the run concentrates on.
+    pub focus: Focus,
     /// The maximum time between two steps of a client.
     pub think_time_max: Micros,
     /// Whether all clients take their steps at the same moments, so that their requests race.
     pub are_in_step: bool,
     /// The percentage of steps in which a client moves to another server.
     pub reconnect_percent: usize,
+    /// The percentage of resumes that request another session timeout.
+    pub renegotiation_percent: usize,
+    /// The percentage of requests that ask whether the server has one of the client's watches, or its identities.
+    pub audit_percent: usize,
+    /// The percentage of requests that use the previous request's znode, its parent or its child.
+    pub locality_percent: usize,
     /// In how many of a thousand steps a client falls silent, for about its session timeout.
     pub nap_permille: usize,
+    /// The percentage of connections that begin with an auth packet.
+    pub early_auth_percent: usize,
     /// The percentage of steps in which a client authenticates on a connection that is in use.
     pub late_auth_percent: usize,
     /// The shortest session timeout that clients request, in ms.
@@ -53,6 +72,23 @@ pub struct Workload {
     pub roster: Roster,
 }
 
+/// A part of the service. Many bugs need several of its requests and settings together, which independent choices rarely give.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Focus {
+    /// No part in particular.
+    Everything,
+    /// Few znodes have many watches, which clients often restore.
+    Watches,
+    /// ACLs hide znodes and events from clients that authenticate late.
+    Access,
+    /// Sessions move, fall silent, change their timeouts and end.
+    Sessions,
+    /// Limits and quotas are low.
+    Limits,
+    /// Few znodes change while long reads and snapshots of them run in slow, small slices.
+    Scans,
+}
+
 /// The sessions that clients have opened, in order. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Roster(Rc<RefCell<Vec<Session>>>);
@@ -60,10 +96,15 @@ pub struct Roster(Rc<RefCell<Vec<Session>>>);
 impl Default for Workload {
     fn default() -> Workload {
         Workload {
+            focus: Focus::Everything,
+            renegotiation_percent: 0,
+            audit_percent: 0,
+            locality_percent: 0,
             think_time_max: 60 * MILLI,
             are_in_step: false,
             reconnect_percent: 0,
             nap_permille: 0,
+            early_auth_percent: 70,
             late_auth_percent: 0,
             timeout_min_ms: 400,
             request_weights: KINDS.map(|(_, weight)| weight),
@@ -87,6 +128,9 @@ impl Workload {
         let mut workload = Workload {
             think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
             reconnect_percent: random.pick(&[0, 0, 1, 4]),
+            renegotiation_percent: random.pick(&[0, 30]),
+            audit_percent: random.pick(&[2, 10]),
+            locality_percent: random.pick(&[0, 20, 50]),
             nap_permille: random.pick(&[0, 3, 10]),
             late_auth_percent: random.pick(&[0, 3, 20]),
             request_weights: some_of(all.request_weights, random),
@@ -99,13 +143,14 @@ impl Workload {
         };
         // Without creates, there would be nothing to work on.
         workload.request_weights[0] = KINDS[0].1;
+        workload.concentrate(FOCUSES[random.weighted(&FOCUSES.map(|(_, weight)| weight))].0, random);
         match profile {
             Profile::Elections => workload.reconnect_percent = random.pick(&[1, 4, 8, 15]),
             // Busy clients, with timeouts that outlast an election.
             Profile::Failovers => {
                 workload.think_time_max = 25 * MILLI;
                 workload.timeout_min_ms = 3000;
-                workload.reconnect_percent = random.pick(&[0, 1, 3]);
+                workload.reconnect_percent = workload.reconnect_percent.clamp(random.below(2), 4);
             }
             // The run is long, and a client must be patient enough to notice that it waits.
             Profile::Lasting => {
@@ -115,6 +160,53 @@ impl Workload {
             _ => {}
         }
         workload
+    }
+
+    /// Makes the requests of `focus` frequent.
+    pub fn concentrate(&mut self, focus: Focus, random: &mut Random) {
+        self.focus = focus;
+        let frequent: &[Kind] = match focus {
+            Focus::Everything => &[],
+            Focus::Watches | Focus::Access => {
+                self.watch_percent = 80;
+                self.flat_paths = 3;
+                self.audit_percent = 15;
+                self.locality_percent = 50;
+                self.reconnect_percent = random.pick(&[1, 4, 8]);
+                &[Kind::Read, Kind::List, Kind::MultiRead, Kind::ChangeWatches, Kind::SetData, Kind::Delete]
+            }
+            Focus::Sessions => {
+                self.reconnect_percent = random.pick(&[2, 10]);
+                self.nap_permille = random.pick(&[5, 20]);
+                self.renegotiation_percent = random.pick(&[0, 50, 50]);
+                &[Kind::Replace, Kind::CreateSequential]
+            }
+            Focus::Scans => {
+                self.flat_paths = 2;
+                self.path_weights = [3, 5, 0];
+                self.acl_percent = 20;
+                self.watch_percent = 50;
+                self.think_time_max = 30 * MILLI;
+                &[Kind::MultiRead, Kind::List, Kind::SetAcl, Kind::SetData, Kind::Delete, Kind::Multi]
+            }
+            Focus::Limits => {
+                self.path_weights = [2, 2, 5];
+                &[Kind::Quota, Kind::MultiRead, Kind::Multi, Kind::SetData, Kind::Delete]
+            }
+        };
+        for kind in frequent {
+            self.request_weights[*kind as usize] = self.request_weights[*kind as usize].max(12);
+        }
+        if focus == Focus::Access {
+            self.acl_percent = 45;
+            self.early_auth_percent = 40;
+            self.late_auth_percent = random.pick(&[5, 20]);
+            self.request_weights[Kind::SetAcl as usize] = 10;
+        } else if focus == Focus::Scans {
+            self.request_weights[Kind::MultiRead as usize] = 30;
+        } else if focus == Focus::Sessions {
+            self.request_weights[Kind::Close as usize] = 3;
+        }
     }
 
     /// Lets connections use Keeper's extensions, most of which are for nested znodes.

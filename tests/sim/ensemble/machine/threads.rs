@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use runtime::environment::{MainFuture, SimulatedExecutor};
 
 use super::{Machine, micros_of};
+use crate::ensemble::Setup;
 use crate::schedule::Micros;
 
 /// How far an executor may run ahead of the world's clock. Short work then needs no event of its own.
@@ -24,6 +25,8 @@ const LOOKUP_POOLS: [&str; 2] = ["names", "dns"];
 const SLOW_LOOKUP_MAX: usize = 1_500_000;
 /// The longest time for which the kernel runs something else instead of an executor.
 const PREEMPTION_MAX: usize = 3000;
+/// If sliced work is slow: the percentage of its steps after which the executor also waits for a CPU.
+const SLOW_STEP_PERCENT: usize = 20;
 
 /// What the server has started since the threads last looked.
 pub(super) enum Submitted {
@@ -43,6 +46,8 @@ pub struct Threads {
     ready: Vec<usize>,
     /// The percentage of steps before which an executor waits for a CPU.
     preemption_percent: usize,
+    /// Whether work that takes several steps is slow.
+    has_slow_work: bool,
 }
 
 struct Thread {
@@ -72,9 +77,13 @@ impl Thread {
 }
 
 impl Threads {
-    /// Creates a process without threads. Its executors wait for a CPU before this percentage of their steps.
-    pub fn new(preemption_percent: usize) -> Threads {
-        Threads { preemption_percent, ..Threads::default() }
+    /// Creates a process without threads.
+    pub fn new(setup: &Setup) -> Threads {
+        Threads {
+            preemption_percent: setup.preemption_percent,
+            has_slow_work: setup.has_slow_work,
+            ..Threads::default()
+        }
     }
 
     /// Runs everything that can run at the time `now`. Returns when something can run next. `machine` must be entered.
@@ -102,6 +111,9 @@ impl Threads {
             machine.begin_step(thread.clock);
             thread.executor.step();
             thread.clock = machine.steady() + STEP_COST;
+            if self.has_slow_work && thread.executor.is_woken() && machine.random_below(100) < SLOW_STEP_PERCENT {
+                thread.clock += machine.random_below(PREEMPTION_MAX) as Micros;
+            }
             thread.deadline = thread.executor.next_deadline().map(micros_of);
             if thread.executor.has_ended() {
                 self.executors.remove(index);

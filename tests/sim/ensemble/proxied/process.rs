@@ -3,6 +3,7 @@
 //! The process also breaks connections to members at the moments that a planned fault would rarely hit.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,21 +15,34 @@ use proxy::service;
 
 use super::ProxySetup;
 use super::bugs::ProxyBug;
-use super::wires::Wires;
+use super::wires::{FrameKind, Wires};
 use crate::ensemble::program::Program;
 use crate::ensemble::{CLIENT_PORT, Process, Setup, host, machine};
 use crate::faults::Fault;
+use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::{CloseCause, StreamId};
 use crate::world::{Context, Event};
 
 /// How often the totals are collected.
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest time for which a connection delivers nothing before it breaks. A seamless move must still have time after that.
+const SILENCE_MAX: Micros = 300 * MILLI;
+const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
+/// The time by which a proxy has its health connections. Before that, it takes every break for a deliberate close.
+const STARTED_BY: Micros = SECOND;
+/// The time between two seamless breaks. The proxy avoids the member after each, and needs another one that has the history.
+const SEAMLESS_PAUSE: Micros = 400 * MILLI;
 
 /// A simulated proxy.
 pub struct Proxy {
     program: Program,
     wires: Wires,
     break_percent: usize,
+    is_seamless: bool,
+    /// No connection breaks before this time.
+    spared_until: Micros,
+    /// The connections whose frames are lost, each with the time at which it breaks.
+    silent: BTreeMap<StreamId, Micros>,
     bug: Option<ProxyBug>,
     stats: Rc<RefCell<Vec<Stats>>>,
 }
@@ -39,7 +53,10 @@ impl Proxy {
         let stats = Rc::default();
         let program = Program::new(setup, context, serve(configure(setup, proxies), Rc::clone(&stats)));
         let wires = Wires::new(proxies);
-        let mut proxy = Proxy { program, wires, break_percent: proxies.break_percent, bug: proxies.bug, stats };
+        let ProxySetup { break_percent, is_seamless, bug, .. } = *proxies;
+        let spared_until = if is_seamless { STARTED_BY } else { 0 };
+        let mut proxy =
+            Proxy { program, wires, break_percent, is_seamless, spared_until, silent: BTreeMap::new(), bug, stats };
         proxy.program.run(&mut proxy.wires, context);
         proxy
     }
@@ -57,6 +74,7 @@ impl Proxy {
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
+            Event::Bytes { conn, .. } if self.silent.contains_key(&conn) => {}
             Event::Bytes { conn, bytes } if self.wires.is_of_session(conn) => {
                 self.wires.receive(conn, &bytes);
                 self.deliver_frames(conn, context);
@@ -67,22 +85,60 @@ impl Proxy {
             }
             event => self.program.deliver(event, context),
         }
+        let now = context.world_time();
+        let is_due = |(conn, breaks_at): (&StreamId, &Micros)| (now >= *breaks_at).then_some(*conn);
+        let due: Vec<StreamId> = self.silent.iter().filter_map(is_due).collect();
+        for conn in due {
+            // A paused process may still have frames of it to read, which must not arrive after a gap.
+            self.silent.insert(conn, Micros::MAX);
+            self.break_connection(conn, context);
+        }
         self.program.run(&mut self.wires, context);
     }
 
-    /// Delivers a member's complete frames. After some, the connection breaks, and so do the member's health
-    /// connections, so that the session moves.
+    /// Delivers a member's complete frames. At some, the connection breaks or falls silent.
     fn deliver_frames(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
-        let break_percent = if context.is_quiet() { 0 } else { self.break_percent };
-        while let Some((bytes, break_factor)) = self.wires.next_frame(conn, context) {
+        let may_break = !context.is_quiet() && context.world_time() >= self.spared_until;
+        while let Some((bytes, kind)) = self.wires.next_frame(conn, context) {
+            let breaks = may_break && context.random().below(1000) < self.break_permille(kind);
+            if breaks && self.is_seamless {
+                self.spared_until = context.world_time() + SEAMLESS_PAUSE;
+            }
+            // The member still gets requests, so the move must find many results and events.
+            if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(50) {
+                let silence =
+                    context.random().bits() % if self.is_seamless { SEAMLESS_SILENCE_MAX } else { SILENCE_MAX };
+                context.note(|| format!("FAULT the connection c{} falls silent", conn.0));
+                context.timer(silence + MILLI, Micros::MAX);
+                self.silent.insert(conn, context.world_time() + silence);
+                return;
+            }
             self.program.deliver(Event::Bytes { conn, bytes }, context);
-            if break_factor > 0 && context.random().chance(break_percent * break_factor) {
-                context.note(|| format!("FAULT the connection c{} breaks", conn.0));
-                let broken = [self.wires.health_links_beside(conn), vec![conn]].concat();
-                self.program.run(&mut self.wires, context);
-                return self.reset(broken, context);
+            if breaks {
+                return self.break_connection(conn, context);
             }
         }
+    }
+
+    /// Breaks a session's connection. So do the member's health connections, so that the session moves.
+    fn break_connection(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
+        context.note(|| format!("FAULT the connection c{} breaks", conn.0));
+        let broken = [self.wires.health_links_beside(conn), vec![conn]].concat();
+        self.program.run(&mut self.wires, context);
+        self.reset(broken, context);
+    }
+
+    /// Returns the number of breaks per thousand frames of this kind.
+    fn break_permille(&self, kind: FrameKind) -> usize {
+        let factor = match kind {
+            FrameKind::Reply => 3,
+            FrameKind::Event => 10,
+            FrameKind::Auth | FrameKind::Setup if self.is_seamless => 0,
+            FrameKind::Setup => 5,
+            // Only a move before the next reply depends on these few frames.
+            FrameKind::Auth => 50,
+        };
+        self.break_percent * factor
     }
 
     fn reset(&mut self, connections: Vec<StreamId>, context: &mut Context<'_, Process>) {

@@ -3,11 +3,12 @@
 use std::sync::Mutex;
 
 use client::balance::POLICIES;
-use proxy::core::Stats;
+use proxy::core::{CloseReason, Stats};
 use support::random::Random;
 
 use super::bugs::ProxyBug;
 use super::{HEADER_PORT, ProxySetup};
+use crate::ensemble::client::workload::Focus;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::ensemble::{Process, Setup, features};
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
@@ -18,6 +19,7 @@ use crate::trace::Detail;
 use crate::world::World;
 
 const PROXIES: usize = 2;
+const PIPELINE_WRITES: &str = "--pipeline-writes";
 /// A ring that holds a whole run.
 const RING_BYTES_MAX: usize = 4 << 20;
 /// The most faults of proxies in a run, in addition to those of the profile.
@@ -56,8 +58,9 @@ impl ProxyTrial {
                 format!("--threads={}", random.pick(&[1, 1, 2])),
             ],
             has_header_port: random.chance(50),
-            direct_percent: 20,
+            direct_percent: 15,
             break_percent: 0,
+            is_seamless: self.is_seamless(),
             bug: self.bug,
         };
         let (setup, flags, mut ring_bytes) = (&mut params.setup, &mut proxies.flags, RING_BYTES_MAX);
@@ -77,17 +80,19 @@ impl ProxyTrial {
             let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
             flags.extend([format!("--check-interval-ms={interval_ms}"), format!("--check-timeout-ms={timeout_ms}")]);
             if random.chance(50) || self.bug == Some(ProxyBug::RepeatsReads) {
-                flags.push("--pipeline-writes".to_owned());
+                flags.push(PIPELINE_WRITES.to_owned());
             }
             ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
-            proxies.break_percent = random.pick(&[0, 2, 10]);
-            setup.workload.late_auth_percent = random.pick(&[0, 10, 40]);
+            proxies.break_percent = random.pick(&[0, 3, 10, 10, 20, 20]);
+            setup.preemption_percent = random.pick(&[0, 0, 10]);
+            setup.workload.late_auth_percent = setup.workload.late_auth_percent.max(random.pick(&[0, 5, 20]));
             if self.bug == Some(ProxyBug::BackdatesAuth) {
                 // It shows only in a replay after a late auth packet.
                 ring_bytes = RING_BYTES_MAX;
                 proxies.break_percent = 10;
+                setup.workload.concentrate(Focus::Access, random);
+                setup.workload.early_auth_percent = 0;
                 setup.workload.late_auth_percent = 10;
-                setup.workload.acl_percent = 40;
             }
         }
         // A move can take the session from a client that has just reconnected, so seamless runs have only one of the two.
@@ -96,32 +101,54 @@ impl ProxyTrial {
             Profile::Rolling => {
                 setup.workload.reconnect_percent = 0;
                 proxies.direct_percent = 0;
+                proxies.break_percent = random.pick(&[0, 5, 10, 15]);
                 setup.workload.think_time_max = random.pick(&[60, 200, 200, 400]) * MILLI;
             }
             _ => {}
         }
         setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
-        features::draw_limits(random, &mut setup.deployment);
+        features::draw_limits(random, setup);
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)
     }
 
-    /// Adds the statistics of a run's proxies to the totals, and returns the number of their moves.
-    fn tally(&self, world: &World<Process>, proxies: &ProxySetup) -> u64 {
-        let (totals, mut moves) = (&mut *self.totals.lock().expect("adding cannot panic"), 0);
+    /// Adds the statistics of a run's proxies to the totals, and returns their sum.
+    fn tally(&self, world: &World<Process>, proxies: &ProxySetup) -> Stats {
+        let mut sum = Stats::default();
         let stats_of =
             |node| if let Some(Process::Proxy(proxy)) = world.node(node) { proxy.stats() } else { Vec::new() };
         for stats in proxies.nodes.clone().flat_map(stats_of) {
-            stats.moves.iter().for_each(|(cause, count)| *totals.moves.entry(*cause).or_default() += count);
-            stats.closes.iter().for_each(|(reason, count)| *totals.closes.entry(*reason).or_default() += count);
-            totals.requests += stats.requests;
-            totals.recovered_writes += stats.recovered_writes;
-            totals.resent_requests += stats.resent_requests;
-            totals.replayed_events += stats.replayed_events;
-            moves += stats.moves.values().sum::<u64>();
+            add(&mut sum, &stats);
         }
-        moves
+        add(&mut self.totals.lock().expect("adding cannot panic"), &sum);
+        sum
+    }
+}
+
+fn add(sum: &mut Stats, stats: &Stats) {
+    for (cause, count) in &stats.moves {
+        *sum.moves.entry(*cause).or_default() += count;
+    }
+    for (reason, count) in &stats.closes {
+        *sum.closes.entry(*reason).or_default() += count;
+    }
+    sum.requests += stats.requests;
+    sum.recovered_writes += stats.recovered_writes;
+    sum.resent_requests += stats.resent_requests;
+    sum.replayed_events += stats.replayed_events;
+}
+
+/// Checks that the proxies have closed connections only for reasons that their settings allow.
+fn check_closes(stats: &Stats, proxies: &ProxySetup) -> Result<(), String> {
+    let pipelines_writes = proxies.flags.iter().any(|flag| flag == PIPELINE_WRITES);
+    let is_impossible = |reason: &&CloseReason| match reason {
+        CloseReason::OutOfOrder => !pipelines_writes,
+        reason => **reason == CloseReason::InvalidFrame,
+    };
+    match stats.closes.keys().find(is_impossible) {
+        Some(reason) => Err(format!("kept connections: a proxy has closed a connection as {reason:?}")),
+        None => Ok(()),
     }
 }
 
@@ -155,7 +182,9 @@ impl ProxyTrial {
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
         let (mut world, mut checker) = params.start(profile, (seed, plan, detail), ());
         let mut result = checker.run(&mut world);
-        if self.tally(&world, &proxies) == 0 && must_move {
+        let stats = self.tally(&world, &proxies);
+        result = result.and(check_closes(&stats, &proxies));
+        if stats.moves.is_empty() && must_move {
             result = result.and(Err("harness: no session moved".to_owned()));
         }
         Outcome { result, trace: world.into_trace() }

@@ -22,9 +22,18 @@ use crate::network::NodeId;
 use crate::stream::StreamId;
 use crate::world::Context;
 
-/// How much more often a connection breaks after the reply to a probe than after a notification. A connection has at
-/// most one probe, and only a move before its next reply depends on it.
-const PROBE_BREAK_FACTOR: usize = 10;
+/// What a member's frame means to a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FrameKind {
+    /// The reply to a request of the client.
+    Reply,
+    /// A notification.
+    Event,
+    /// The reply to a client's auth packet, or to the request that the proxy adds after it.
+    Auth,
+    /// Any frame of a move, and any other frame that prepares a connection.
+    Setup,
+}
 
 /// The connections of one proxy process to the members.
 pub struct Wires {
@@ -47,6 +56,7 @@ struct Link {
     sent: Vec<u8>,
     received: Vec<u8>,
     has_handshake: bool,
+    has_had_reply: bool,
     /// Whether a plain setWatches is unanswered.
     is_in_gap: bool,
     /// Whether the session had another member before, and has sent no request of its client to this one.
@@ -84,8 +94,8 @@ impl Wires {
         self.links.entry(conn).and_modify(|link| link.received.extend_from_slice(bytes));
     }
 
-    /// Returns what the proxy receives for the next complete frame, and how likely a break after it is, as a factor.
-    pub fn next_frame(&mut self, conn: StreamId, context: &mut Context<'_, Process>) -> Option<(Vec<u8>, usize)> {
+    /// Returns what the proxy receives for the next complete frame.
+    pub fn next_frame(&mut self, conn: StreamId, context: &mut Context<'_, Process>) -> Option<(Vec<u8>, FrameKind)> {
         let link = self.links.get_mut(&conn)?;
         let (received, conn) = (next_frame(&mut link.received)?, link.client?);
         let header = decode::<ReplyHeader>(&received).ok();
@@ -94,14 +104,18 @@ impl Wires {
         {
             report(conn, ProxyEvent::GapEnds(zxid as Zxid), context);
         }
-        let break_factor = match header.map(|header| header.xid) {
-            Some(PROBE_XID) => PROBE_BREAK_FACTOR,
-            Some(xid::NOTIFICATION | xid::AUTH) => 1,
-            _ => link.is_moving.into(),
+        let kind = match header.map(|header| header.xid) {
+            Some(PROBE_XID) => FrameKind::Auth,
+            _ if link.is_moving => FrameKind::Setup,
+            Some(xid::AUTH) if link.has_had_reply => FrameKind::Auth,
+            Some(xid::NOTIFICATION) => FrameKind::Event,
+            Some(1.. | xid::PING) => FrameKind::Reply,
+            _ => FrameKind::Setup,
         };
+        link.has_had_reply |= kind == FrameKind::Reply;
         let client = self.clients.get_mut(&conn)?;
         client.has_had_member = true;
-        Some((with_length(client.tamperer.on_member_frame(received)), break_factor))
+        Some((with_length(client.tamperer.on_member_frame(received)), kind))
     }
 }
 
@@ -115,6 +129,9 @@ impl Link {
     ) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.has_handshake, true) {
             self.is_moving = client.has_had_member;
+            if self.is_moving {
+                report(conn, ProxyEvent::Moves(self.member), context);
+            }
             // A session that was opened without a header may have authenticated already.
             let is_resumed = decode::<ConnectRequest<'_>>(&request).is_ok_and(|it| it.session_id != 0);
             client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;

@@ -37,7 +37,7 @@ impl Trial for RecipeTrial {
         let (mut random, draw, usage) = self.draw(seed);
         let servers = draw.setup.servers;
         let shape = PlanLimits { servers, nodes: servers + usage.users, span: draw.span, faults_max: 12, wipes_max: 0 };
-        FaultPlan::draw(&mut random, self.profile, &shape)
+        FaultPlan::draw_for_ensemble(&mut random, self.profile, &shape)
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {

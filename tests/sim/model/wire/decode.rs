@@ -21,7 +21,7 @@ pub fn decode_handshake(frame: &[u8]) -> Option<Handshake> {
         password: request.password?.try_into().ok()?,
         timeout_ms: request.timeout_ms,
         seen: request.last_zxid_seen as Zxid,
-        accepts_read_only: request.read_only == Some(true),
+        accepts_read_only: request.read_only,
     })
 }
 

@@ -20,8 +20,8 @@ pub struct Handshake {
     pub timeout_ms: i32,
     /// The last zxid that the client has seen.
     pub seen: Zxid,
-    /// Whether the client accepts a read-only server.
-    pub accepts_read_only: bool,
+    /// Whether the client accepts a read-only server. Old clients omit that field.
+    pub accepts_read_only: Option<bool>,
 }
 
 impl Handshake {
@@ -33,7 +33,7 @@ impl Handshake {
             timeout_ms: self.timeout_ms,
             session_id: self.session as i64,
             password: Some(&self.password),
-            read_only: self.accepts_read_only.then_some(true),
+            read_only: self.accepts_read_only,
         };
         frame(|writer| request.encode(writer))
     }

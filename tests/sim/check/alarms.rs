@@ -1,0 +1,65 @@
+//! Checks that no member logs a mistake of another member, and that it logs damage or a failure of its disk only after such a fault.
+//!
+//! The ensemble recovers from many of its own mistakes so quickly that no other check would notice them.
+
+use super::rules::Rules;
+use crate::faults::Fault;
+use crate::network::{NodeId, contains};
+use crate::schedule::Micros;
+
+/// Parts of the errors with which a member reports a mistake of another member. All run the same code, so that is always a bug.
+const MISTAKES: [&str; 6] = [
+    "protocol violation, the peer sent",
+    "disconnecting a member that sent",
+    "the leader's proposals have a gap",
+    "a transaction that it did not propose",
+    "the leader's member list is invalid",
+    "cannot decode the leader's snapshot",
+];
+/// Parts of the errors that report damaged files.
+const DAMAGE: [&str; 2] = ["the scrubber found", "falling back to the previous snapshot"];
+/// Parts of the errors that report a failed operation of the disk.
+const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rejected"];
+
+/// Checks an error that `node` has logged.
+///
+/// # Errors
+/// If nothing explains it.
+pub fn check(node: NodeId, text: &str, rules: &Rules) -> Result<(), String> {
+    let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+    let may_fail = rules.may_fill_disk || contains(rules.plan.failed_disks(Micros::MAX), node);
+    let is_damaged = rules.plan.has(|fault| matches!(fault, Fault::Damage { node: other, .. } if *other == node));
+    let lacks_cause = (has(&DAMAGE) && !is_damaged) || (has(&DISK_FAILURES) && !may_fail);
+    if has(&MISTAKES) || (lacks_cause && !rules.is_scripted) {
+        return Err(format!("alarms: n{node} logs {text}"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn read_sources(dir: &Path, sources: &mut String) {
+        for entry in dir.read_dir().unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                read_sources(&path, sources);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                sources.push_str(&std::fs::read_to_string(path).unwrap());
+            }
+        }
+    }
+
+    /// A message that is reworded would otherwise switch its check off.
+    #[test]
+    fn the_product_has_every_message() {
+        let mut sources = String::new();
+        read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src"), &mut sources);
+        for part in MISTAKES.iter().chain(&DAMAGE).chain(&DISK_FAILURES) {
+            assert!(sources.contains(part), "{part}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The disk calls at which a fault can be aimed.
+
+use std::io;
+use std::path::Path;
+
+use storage::MemDisk;
+use storage::mem::Call;
+
+/// A kind of call, on one kind of file or on any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Calls {
+    /// Writes to a file of this kind, after this many that succeed.
+    Writes(FileKind, u8),
+    /// Syncs of a file of this kind.
+    Syncs(FileKind),
+    /// Opening or creating a file.
+    Opens,
+    /// Allocating space for a file.
+    Allocations,
+    /// Renaming a file.
+    Renames,
+    /// Removing a file.
+    Removals,
+    /// Syncs of a directory.
+    DirectorySyncs,
+}
+
+/// What a file holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FileKind {
+    /// A part of the log.
+    Segment,
+    /// A snapshot.
+    Snapshot,
+    /// Anything else, such as the epochs.
+    Other,
+}
+
+impl Calls {
+    /// The targets of random faults.
+    pub const ALL: [Calls; 11] = [
+        Calls::Writes(FileKind::Snapshot, 0),
+        Calls::Writes(FileKind::Snapshot, 1),
+        Calls::Writes(FileKind::Snapshot, 2),
+        Calls::Writes(FileKind::Other, 0),
+        Calls::Syncs(FileKind::Snapshot),
+        Calls::Syncs(FileKind::Other),
+        Calls::Opens,
+        Calls::Allocations,
+        Calls::Renames,
+        Calls::Removals,
+        Calls::DirectorySyncs,
+    ];
+
+    /// Handles a `call` that is about to take effect on `mem`, and makes it fail if it is the target. Returns the remaining target.
+    pub(super) fn on_call(self, call: Call, file: FileKind, mem: &MemDisk) -> Option<Calls> {
+        let is_target = match self {
+            Calls::Writes(kind, skip @ 1..) if call == Call::Write && kind == file => {
+                return Some(Calls::Writes(kind, skip - 1));
+            }
+            Calls::Writes(kind, _) => call == Call::Write && kind == file,
+            Calls::Syncs(kind) => call == Call::Sync && kind == file,
+            Calls::Opens => call == Call::Open,
+            Calls::Allocations => call == Call::Allocate,
+            Calls::Renames => call == Call::Rename,
+            Calls::Removals => call == Call::Remove,
+            Calls::DirectorySyncs => call == Call::SyncDir,
+        };
+        if is_target {
+            mem.fail(call, 0, 1, io::ErrorKind::Other);
+        }
+        (!is_target).then_some(self)
+    }
+}
+
+impl FileKind {
+    /// Returns the kind of the file at `path`.
+    pub(super) fn of(path: &Path) -> FileKind {
+        match path.file_name().and_then(|name| name.to_str()?.split('.').next()) {
+            Some("segment") => FileKind::Segment,
+            Some("snapshot") => FileKind::Snapshot,
+            _ => FileKind::Other,
+        }
+    }
+}
