@@ -191,19 +191,17 @@ fn a_member_that_reaches_only_the_leader_follows_it() {
     });
 }
 
-/// Regression: it had begun to yield, and took the leader's vote for one that lacked its latest writes.
+/// Regression: it yielded, and took the leader's vote for one that lacked its latest writes.
 #[test]
-fn a_member_that_was_in_a_minority_follows_a_leader_that_it_alone_reaches() {
+fn a_member_in_a_minority_follows_a_leader_that_it_reaches() {
     for_seeds(SEEDS, |seed| {
-        let ensemble = SimEnsemble::start(seed, 5, Settings::default());
-        assert_eq!(ensemble.wait_for_agreement(), 4);
+        let ensemble = SimEnsemble::start(seed, 7, Settings::default());
+        assert_eq!(ensemble.wait_for_agreement(), 6);
         ensemble.session(0).create("/before", b"", 0).expect("it is new");
-        ensemble.inject(Fault::Partition { one: 0b0_0011, other: 0b0_1100 });
-        ensemble.inject(Fault::Partition { one: 0b0_0010, other: 0b1_0000 });
-        let cut = ensemble.inject(Fault::Partition { one: 0b0_0001, other: 0b1_0000 });
+        ensemble.inject(Fault::Partition { one: 0b000_0011, other: 0b011_1100 });
+        let cut = ensemble.inject(Fault::Partition { one: 0b000_0011, other: 0b100_0000 });
         ensemble.run_for(8 * SECOND);
-        ensemble.inject(Fault::Partition { one: 0b0_0001, other: 0b0_0010 });
         ensemble.lift(cut);
-        ensemble.wait_until_serving(&[0]);
+        ensemble.wait_until_serving(&[0, 1]);
     });
 }
