@@ -24,7 +24,7 @@ use crate::path_cursor::PathCursor;
 use crate::prep::is_special;
 use crate::request::CreateKind;
 use crate::stat::Stat;
-use crate::tree::{CONFIG, CONFIG_VERSION, NewNode, Tree};
+use crate::tree::{CONFIG, CONFIG_VERSION, LastResume, NewNode, Tree};
 use crate::txn::{CreateTxn, FENCE_MOVE_BIT, SetDataTxn, Txn, TxnOp};
 use crate::znode::{NONE, NodeId};
 
@@ -112,7 +112,7 @@ impl Tree {
             TxnOp::SetData(set) => self.set_data(header, set, hashes, effects).map_or_else(no_node, OpResult::DataSet),
             TxnOp::Error(code) => {
                 if txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0 && self.has_session(txn.session) {
-                    self.resumed_at.insert(txn.session.to_i64(), txn.zxid);
+                    self.resumes.insert(txn.session.to_i64(), LastResume::Fenced(txn.zxid));
                 }
                 OpResult::Error(*code)
             }
@@ -319,7 +319,7 @@ impl Tree {
 
     fn close_session(&mut self, header: Header, listed: &[Box<str>], effects: &mut Effects) {
         self.sessions.remove(&header.session.to_i64());
-        self.resumed_at.remove(&header.session.to_i64());
+        self.resumes.remove(&header.session.to_i64());
         for node_path in listed {
             self.delete(header, node_path, effects);
         }

@@ -32,6 +32,15 @@ use crate::stat::StatPersisted;
 use crate::znode::{NONE, Node, NodeId, ROOT, Slab, write_path};
 use crate::{digest, memory, path};
 
+/// How a client has last resumed its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastResume {
+    /// With the fence that has this zxid.
+    Fenced(Zxid),
+    /// Before this zxid, and without a fence. Only this copy of the tree knows of it.
+    Unfenced(Zxid),
+}
+
 /// The replicated state, which results from applying all transactions in order.
 ///
 /// A clone is an independent replica for another core. Large values remain shared.
@@ -42,8 +51,8 @@ pub struct Tree {
     pub(crate) acls: AclTable,
     pub(crate) options: TreeOptions,
     pub(crate) sessions: BTreeMap<i64, i32>,
-    /// The last fence of each open session that its client has resumed. Snapshots do not contain this.
-    pub(crate) resumed_at: NumberMap<i64, Zxid>,
+    /// The last resume of each open session by its client. Snapshots do not contain this.
+    pub(crate) resumes: NumberMap<i64, LastResume>,
     /// The zxid of the snapshot from which the tree was loaded.
     pub(crate) loaded_zxid: Zxid,
     pub(crate) ephemerals: NumberMap<i64, Ephemerals>,
@@ -118,7 +127,7 @@ impl Tree {
             acls: AclTable::new(seed),
             options,
             sessions: BTreeMap::new(),
-            resumed_at: NumberMap::default(),
+            resumes: NumberMap::default(),
             loaded_zxid: Zxid::ZERO,
             ephemerals: NumberMap::default(),
             ephemeral_ids: IdSet::default(),
@@ -270,21 +279,20 @@ impl Tree {
         self.sessions.contains_key(&session.to_i64())
     }
 
-    /// Returns the last fence with which the session's client resumed it, unless that is older than the tree's snapshot.
-    pub fn resumed_at(&self, session: SessionId) -> Option<Zxid> {
-        self.resumed_at.get(&session.to_i64()).copied()
+    /// Returns how the session's client has last resumed it, unless that is older than the tree's snapshot.
+    pub fn last_resume(&self, session: SessionId) -> Option<LastResume> {
+        self.resumes.get(&session.to_i64()).copied()
     }
 
-    /// Returns whether [`resumed_at`](Tree::resumed_at) knows of every fence after `zxid`.
+    /// Returns whether [`last_resume`](Tree::last_resume) knows of every fence after `zxid`.
     pub fn knows_resumes_after(&self, zxid: Zxid) -> bool {
         zxid >= self.loaded_zxid
     }
 
-    /// Records that a session's client has resumed it before `zxid`, where no fence records that. Only this copy of the tree
-    /// knows it.
+    /// Records that a session's client has resumed it before `zxid`, where no fence records that.
     pub fn note_resume(&mut self, session: SessionId, zxid: Zxid) {
         if self.has_session(session) {
-            self.resumed_at.insert(session.to_i64(), zxid);
+            self.resumes.insert(session.to_i64(), LastResume::Unfenced(zxid));
         }
     }
 

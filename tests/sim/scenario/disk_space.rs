@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use storage::mem::block_on;
 use storage::{Disk as _, MemDisk};
+use support::proxied::Proxied;
 use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{SYNC_LIMIT, Session, Settings, SimEnsemble};
@@ -233,5 +234,26 @@ fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
         assert_version(&ensemble, WRITES);
         assert_eq!(ensemble.metric(follower, "zk_writes_refused"), 0);
         assert_eq!(ensemble.status()[follower].snapshots_adopted, 0, "the leader did not send its log");
+    });
+}
+
+/// Regression: the follower knew of no resume in the earlier epoch, and the leader took its word for that.
+#[test]
+fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, one, other] = ensemble.roles();
+        let mut abandoned = Proxied::open_on(ensemble.connection(leader));
+        let mut writer = session_with_data(&ensemble, leader, 1);
+        let full = ensemble.inject(Fault::FullDisk { node: leader });
+        assert!(overwrite(&mut writer) < WRITES);
+        let (_, old) = abandoned.sync();
+        abandoned.moved_to(ensemble.connection(leader));
+        ensemble.lift(full);
+        ensemble.kill(&[one, other]);
+        ensemble.wait_for("the end of the term", |servers| !servers[leader].leads);
+        ensemble.restart(&[one, other]);
+        assert_eq!(ensemble.wait_for_agreement(), leader);
+        assert!(!abandoned.is_movable_to(ensemble.connection(one), old));
     });
 }

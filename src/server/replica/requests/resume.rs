@@ -30,6 +30,7 @@ use metrics::Counter;
 use probe::Probe;
 use tree::code::Code;
 use tree::request::Request;
+use tree::tree::LastResume;
 use tree::txn::{FENCE_MEMBER_BITS, FENCE_MOVE_BIT, Txn};
 use zab::message::LinkId;
 
@@ -232,8 +233,13 @@ impl Requests<'_> {
     /// Returns whether a proxy asks to move a session that its client has resumed on another connection.
     fn is_superseded(&mut self, resumption: Resumption) -> bool {
         let Resumption { session, moved_after: Some(seen), .. } = resumption else { return false };
-        self.db.tree().borrow().resumed_at(session) > Some(seen)
-            || self.fences().is_some_and(|fences| fences.has_resumed(session, seen))
+        let has_resumed = match self.db.tree().borrow().last_resume(session) {
+            None => false,
+            Some(LastResume::Fenced(zxid)) => zxid > seen,
+            // A learner that has vouched for the earlier epochs did not know of this one.
+            Some(LastResume::Unfenced(zxid)) => zxid > seen || seen.counter() == 0,
+        };
+        has_resumed || self.fences().is_some_and(|fences| fences.has_resumed(session, seen))
     }
 
     /// Returns whether a proxy asks to move a session from a zxid before the fences that this member knows.
