@@ -60,7 +60,7 @@ impl Peer {
             && minority.heard_at.keys().any(|sid| is_heard(*sid))
             && self.electorate.is_voter(self.me)
             && !self.electorate.is_quorum(|sid| sid == self.me || is_heard(sid))
-            && self.may_yield();
+            && self.may_yield_among(is_heard);
         if should_yield != minority.yields() {
             Probe::MemberYieldsInMinority.reach_if(should_yield);
             self.support.minority.yields_since = should_yield.then_some(since);

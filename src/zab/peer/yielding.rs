@@ -168,10 +168,16 @@ impl Peer {
     }
 
     /// Returns false if the others might need the vote of an empty member, which has forgotten what it acknowledged.
-    pub(super) fn may_yield(&self) -> bool {
+    fn may_yield(&self) -> bool {
+        self.may_yield_among(|_| true)
+    }
+
+    /// Returns the same, but trusts that a voter is still empty only if it `is_heard`. One that gets data does not report that.
+    pub(super) fn may_yield_among(&self, is_heard: impl Fn(Sid) -> bool) -> bool {
         let is_present = |sid: Sid| sid != self.me && self.election.is_reachable(sid);
         let is_empty = |sid: Sid| self.founding.is_known_empty(sid);
-        let has_empty_voter = self.electorate.voters().iter().any(|sid| is_present(*sid) && is_empty(*sid));
+        let is_still_empty = |sid: &Sid| is_present(*sid) && is_empty(*sid) && is_heard(*sid);
+        let has_empty_voter = self.electorate.voters().iter().any(is_still_empty);
         let others_suffice = self.electorate.is_quorum(|sid| is_present(sid) && !is_empty(sid));
         self.holds() == HeldData::Nothing || !has_empty_voter || others_suffice
     }

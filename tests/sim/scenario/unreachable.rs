@@ -178,6 +178,20 @@ fn a_paused_voter_does_not_keep_a_member_a_candidate() {
     });
 }
 
+/// Regression: as above, but the stopped process had last reported that it was empty, before it joined.
+#[test]
+fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::prepare(seed, 4, Settings::default());
+        ensemble.restart(&[0, 2, 3]);
+        ensemble.restart(&[1]);
+        assert_eq!(ensemble.wait_for_agreement(), 3);
+        ensemble.pause(1);
+        ensemble.inject(Fault::Partition { one: 1 << 0, other: 1 << 3 });
+        ensemble.wait_for("other leader", |servers| servers[2].leads);
+    });
+}
+
 /// Regression: among five voters, it waited to hear another follower.
 #[test]
 fn a_member_that_reaches_only_the_leader_follows_it() {
