@@ -69,6 +69,8 @@ pub struct Shared {
     is_damaged: AtomicBool,
     /// The sum of the differences between each frontend's digest and the leader's, modulo 2^64.
     pub digest_difference: AtomicU64,
+    /// How often a member's replica has run its timers. The frontends see from it that the replica is stalled.
+    pub replica_ticks: AtomicU64,
     /// The current value of `ringkeeper.leaderPriority`.
     pub leader_priority: AtomicU8,
     /// The state of draining and rebalancing.
@@ -145,6 +147,7 @@ impl Shared {
             superseded_config: AtomicU64::new(0),
             is_damaged: AtomicBool::new(false),
             digest_difference: AtomicU64::new(0),
+            replica_ticks: AtomicU64::new(0),
             leader_priority: AtomicU8::new(1),
             shedding: Shedding::new(frontend_count),
             data_limit: DataLimit::default(),

@@ -30,6 +30,7 @@ pub mod pipeline;
 pub mod read;
 mod recursive_delete;
 mod refusals;
+mod replica_stall;
 pub mod reply;
 mod responder;
 pub mod resume;
@@ -73,6 +74,7 @@ use digests::Digests;
 use dispatch::{Dispatcher, HEADER_LEN, Intake};
 use output::Output;
 use pipeline::Pipeline;
+use replica_stall::ReplicaStall;
 use responder::Responder;
 use responder::deferred::DeferredReads;
 use responder::long::LongReplies;
@@ -112,6 +114,7 @@ pub struct Frontend {
     /// The outcomes of recent transactions, for sessions that a proxy moves here.
     results: ResultRing,
     digests: Digests,
+    replica_stall: ReplicaStall,
     /// How often the tree has been replaced.
     tree_replacements: u64,
     /// The client port is open, and this frontend is the one that logs mode changes.
@@ -136,6 +139,7 @@ impl Frontend {
             effects: Effects::default(),
             results: ResultRing::new(context.settings.result_buffer_bytes, context.mode == Mode::Standalone),
             digests: Digests::default(),
+            replica_stall: ReplicaStall::default(),
             tree_replacements: 0,
             is_open: false,
             metrics: Metrics::new(),
@@ -250,13 +254,14 @@ impl Frontend {
     }
 
     /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections that use much
-    /// of it. Also applies limits that have changed.
+    /// of it. Also applies limits that have changed, and closes all connections if the replica is stalled.
     pub fn check_connections(&mut self, now: Now) {
         if let Some(limits) = self.context.shared.client_limits.get() {
             self.budget.set_limit(limits.connection_bytes, self.context.count);
             self.watch_budget.set_limit(limits.watches);
         }
         self.watch_budget.check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
+        self.replica_stall.check(&mut self.conns, &self.context);
         self.deferred.retry_waiting(&self.context);
         // A reader task that waits for bytes does not notice that its outbox has drained.
         self.long_replies.unpark(&self.context, |_| true);

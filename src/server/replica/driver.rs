@@ -142,6 +142,7 @@ impl Driver<'_> {
     /// Runs the member's timers.
     pub fn on_tick(&mut self) {
         let now = self.now.monotonic;
+        self.state.shared.replica_ticks.fetch_add(1, Ordering::Relaxed);
         self.advance_clock();
         self.with_election(ElectionPort::update_looking);
         self.close_unidentified();

@@ -46,6 +46,22 @@ fn a_leader_keeps_its_role_while_a_separate_link_executor_is_stalled() {
     });
 }
 
+/// Regression: the other executor kept answering, so the client held its locks after its session had expired.
+#[test]
+fn a_member_whose_replica_is_stalled_closes_its_connections() {
+    for_seeds(SEEDS, |seed| {
+        let settings = Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() };
+        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let [_, follower, _] = ensemble.roles();
+        let mut session = ensemble.session(follower);
+        ensemble.stall(follower, "replica");
+        ensemble.run_for(SYNC_LIMIT - SECOND);
+        assert!(session.exists("/", false).is_ok());
+        ensemble.run_for(2 * SECOND);
+        assert!(session.connection().closes());
+    });
+}
+
 /// Such a follower cannot report its sessions. If it kept serving, clients would hold locks that the leader has released.
 #[test]
 fn a_follower_whose_link_executor_is_stalled_stops_serving() {
