@@ -30,12 +30,12 @@ mod tests;
 use crate::faults::{Crash, Fault};
 use crate::files::OnDisk;
 use crate::model::Zxid;
-use crate::network::NodeId;
+use crate::network::{NodeId, contains};
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 use crate::world::Traffic;
 use clients::Clients;
-use event::{Adoption, CheckEvent, Position};
+use event::{Adoption, CheckEvent, Position, Promise};
 use history::{History, Proposal};
 use housekeeping::Chores;
 use progress::{Activity, Progress};
@@ -141,11 +141,9 @@ impl Checks {
             CheckEvent::Rewound(last) => self.rewind(now, last)?,
             CheckEvent::OnDisk(disk) => self.on_disk(now, node, disk)?,
             CheckEvent::AdoptsEpoch(adoption) => self.on_adoption(now, node, &adoption)?,
-            CheckEvent::Promised(promise) => {
-                self.progress.count(now, node, Activity::Promise, promise.is_new.into())?;
-                self.quorums.on_promise(node, promise);
-                self.promises.on_promise(node, promise, &self.history)?;
-            }
+            CheckEvent::Promised(promise) => self.on_promise(now, node, promise)?,
+            // A member does not know of damage to its files until it reads them.
+            CheckEvent::Votes { .. } if contains(self.rules.plan.damaged_disks(now), node) => {}
             CheckEvent::Votes { last } => self.promises.on_vote(node, last)?,
             CheckEvent::Acknowledged(zxid) => {
                 self.roles.on_confirmation(now, node);
@@ -155,15 +153,16 @@ impl Checks {
             CheckEvent::LogsMembers { zxid, committed } => {
                 self.promises.on_logs_members(node, zxid, committed, &self.history);
             }
-            CheckEvent::Truncates(last) => self.promises.on_truncation(node, last)?,
+            CheckEvent::Truncates(last) => {
+                self.chores.on_truncation(node);
+                self.promises.on_truncation(node, last)?;
+            }
             CheckEvent::Recovered(stored) => {
                 self.quorums.on_recovered(node);
                 self.promises.on_recovered(node, stored, &self.history)?;
             }
-            CheckEvent::FoundDamage => {
-                housekeeping::check_scrubbed(node, self.facts(now))?;
-                self.quorums.on_damage(node);
-            }
+            CheckEvent::FoundDamage => self.on_damage(now, node)?,
+            CheckEvent::Healed { needs_repair } => self.chores.on_healed(node, needs_repair, &self.rules)?,
             CheckEvent::Needs(chore, is_needed) => self.chores.set(node, chore, is_needed, now, &self.rules),
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,
@@ -258,6 +257,7 @@ impl Checks {
             Facts { now, rules: &self.rules, history: &self.history, roles: &self.roles },
         );
         self.promises.on_disk(member, disk)?;
+        self.promises.check_snapshot(member, &self.history)?;
         self.promises.check_kept(member, &self.history, &self.rules)?;
         self.quorums.on_disk(member, disk, &self.history)
     }
@@ -276,6 +276,19 @@ impl Checks {
         Ok(())
     }
 
+    fn on_promise(&mut self, now: Micros, member: NodeId, promise: Promise) -> Result<(), String> {
+        self.progress.count(now, member, Activity::Promise, promise.is_new.into())?;
+        self.quorums.on_promise(member, promise);
+        self.promises.on_promise(member, promise, &self.history)
+    }
+
+    fn on_damage(&mut self, now: Micros, member: NodeId) -> Result<(), String> {
+        housekeeping::check_scrubbed(member, self.facts(now))?;
+        self.chores.on_damage(member)?;
+        self.quorums.on_damage(member);
+        Ok(())
+    }
+
     fn on_wiped(&mut self, member: NodeId) {
         self.quorums.on_wiped(member);
         self.promises.on_wiped(member);
@@ -286,6 +299,7 @@ impl Checks {
         self.finish(now)?;
         self.history.rewind(last);
         self.quorums.on_rewound();
+        self.clients.on_rewound();
         Ok(())
     }
 

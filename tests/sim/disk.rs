@@ -43,12 +43,16 @@ pub struct SimDisk {
     queue: Rc<RefCell<Queue>>,
     /// The calls of which the next one fails.
     failing: Rc<Cell<Option<Calls>>>,
+    /// Whether that call has failed, and the process has not asked since.
+    has_failed: Rc<Cell<bool>>,
 }
 
 struct Queue {
     random: Random,
     /// The factor by which the normal latency is multiplied.
     slowness: u64,
+    /// The factor that applies without a fault.
+    base_slowness: u64,
     /// The number of operations that have started, which is also the id of the last one.
     started: u64,
     /// How often an operation has started or completed.
@@ -80,13 +84,14 @@ impl SimDisk {
         let queue = Queue {
             random,
             slowness: 1,
+            base_slowness: 1,
             started: 0,
             steps: 0,
             in_flight: BTreeMap::new(),
             begun: Vec::new(),
             waiter: None,
         };
-        Self { mem, queue: Rc::new(RefCell::new(queue)), failing: Rc::default() }
+        Self { mem, queue: Rc::new(RefCell::new(queue)), failing: Rc::default(), has_failed: Rc::default() }
     }
 
     /// Returns the underlying in-memory disk, for inspecting files and injecting faults.
@@ -99,9 +104,19 @@ impl SimDisk {
         self.queue.borrow_mut().slowness = times;
     }
 
+    /// Makes this a disk whose operations always take at least `times` as long, as on a network.
+    pub fn set_base_slowness(&self, times: u64) {
+        self.queue.borrow_mut().base_slowness = times;
+    }
+
     /// Makes the next one of these calls fail, or none.
     pub fn set_failing(&self, calls: Option<Calls>) {
         self.failing.set(calls);
+    }
+
+    /// Returns whether that call has failed since the last time that this method was called.
+    pub fn take_has_failed(&self) -> bool {
+        self.has_failed.take()
     }
 
     /// Returns the number of operations that have started.
@@ -191,8 +206,12 @@ impl SimDisk {
         effect: F,
     ) -> impl FnOnce(&MemDisk) -> T + use<T, F> {
         let failing = Rc::clone(&self.failing);
+        let has_failed = Rc::clone(&self.has_failed);
         move |mem| {
-            failing.set(failing.get().and_then(|calls| calls.on_call(call, file, mem)));
+            if let Some(calls) = failing.get() {
+                failing.set(calls.on_call(call, file, mem));
+                has_failed.set(failing.get().is_none());
+            }
             effect(mem)
         }
     }
@@ -235,7 +254,7 @@ impl Queue {
         let time = least + self.random.bits() % spread;
         // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
         let spike = if self.random.chance(1) { 50 } else { 1 };
-        (time * self.slowness * spike).min(LATENCY_MAX)
+        (time * self.base_slowness.max(self.slowness * spike)).min(LATENCY_MAX)
     }
 
     fn start(&mut self, operation: Operation, latency: Micros) {

@@ -120,6 +120,8 @@ pub enum CrashPoint {
     MidTurn(usize),
     /// This many disk operations after the node next reports the start of a critical disk update.
     Aimed(u64),
+    /// This many disk operations after the node next starts to truncate its log, even in a later process.
+    InTruncation(u64),
 }
 
 /// How the operator brings an ensemble back after a disaster.
@@ -276,6 +278,13 @@ pub enum Fault {
         /// The calls of which the next one fails.
         calls: Calls,
     },
+    /// The first call of one kind fails after the node next starts to truncate its log, even in a later process.
+    FailingTruncation {
+        /// The node.
+        node: NodeId,
+        /// The calls of which the first one fails.
+        calls: Calls,
+    },
     /// A node's disk is full.
     FullDisk {
         /// The node.
@@ -304,7 +313,9 @@ impl Fault {
             Self::FailingSync { node, .. }
             | Self::FailingWrite { node, .. }
             | Self::FailingCall { node, .. }
+            | Self::FailingTruncation { node, .. }
             | Self::FullDisk { node } => 1 << node,
+            Self::OnLeader { servers, fault: LeaderFault::FailingTruncation(_) } => (1 << servers) - 1,
             _ => 0,
         }
     }
@@ -345,6 +356,9 @@ impl fmt::Display for Fault {
                     CrashPoint::Aimed(count) => {
                         write!(f, "n{node}: {how} {count} disk operations into the next critical disk update")
                     }
+                    CrashPoint::InTruncation(count) => {
+                        write!(f, "n{node}: {how} {count} disk operations into the next truncation")
+                    }
                 }
             }
             Self::OnLeader { fault, .. } => write!(f, "the leader: {fault:?}"),
@@ -366,6 +380,7 @@ impl fmt::Display for Fault {
             Self::FailingSync { node, skip } => write!(f, "n{node}: a sync fails after {skip} successful ones"),
             Self::FailingWrite { node, skip } => write!(f, "n{node}: a write fails after {skip} successful ones"),
             Self::FailingCall { node, calls } => write!(f, "n{node}: the next one of {calls:?} fails"),
+            Self::FailingTruncation { node, calls } => write!(f, "n{node}: {calls:?} fail in the next truncation"),
             Self::FullDisk { node } => write!(f, "n{node}: disk full"),
             Self::WallJump { node, by_ms } => write!(f, "n{node}: wall clock jumps by {by_ms} ms"),
             Self::Drift { node, ppm } => write!(f, "n{node}: clock drifts by {ppm} ppm"),

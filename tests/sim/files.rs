@@ -47,6 +47,8 @@ pub struct OnDisk {
     pub durable: Stored,
     /// The result of one that spares only the writes to the register.
     pub registered: Stored,
+    /// The durable epochs that remain if the register's newest slot is damaged.
+    pub fallback: Epochs,
     /// The version of the durable member list, or 0.
     pub members_version: Zxid,
     /// The newest durable snapshot.
@@ -80,10 +82,16 @@ impl FileReader {
     /// Returns the state of `disk`.
     pub fn read(&mut self, disk: &MemDisk) -> OnDisk {
         let mut epochs = Epochs::default();
+        let mut fallback = Epochs::default();
         let mut members_version = 0;
         let mut broken_snapshot = None;
         disk.visit_durable(|path, bytes| match self.name_of(path) {
-            "epochs" => epochs = read_epochs(bytes).unwrap_or_default(),
+            "epochs" => {
+                let mut slots: Vec<_> = read_slots(bytes).collect();
+                slots.sort_by_key(|(number, _)| *number);
+                epochs = slots.last().map_or(Epochs::default(), |(_, epochs)| *epochs);
+                fallback = slots.first().map_or(Epochs::default(), |(_, epochs)| *epochs);
+            }
             "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
             name => broken_snapshot = broken_snapshot.or(self.verify_once(name, bytes)),
         });
@@ -92,7 +100,8 @@ impl FileReader {
         let written = disk.bytes(&self.register).and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
         let is_same_state = written.generation == epochs.generation;
         let last = if is_same_state { durable.last } else { self.last_durable(disk, written.generation).1 };
-        OnDisk { durable, registered: Stored { epochs: written, last }, members_version, snapshot, broken_snapshot }
+        let registered = Stored { epochs: written, last };
+        OnDisk { durable, registered, fallback, members_version, snapshot, broken_snapshot }
     }
 
     /// Returns the zxid of the file at `path` within the server's directory, if it is a snapshot that is not intact.
@@ -181,6 +190,10 @@ impl<'a> Segment<'a> {
         (u64_at(self.0, 32), u64_at(self.0, 16))
     }
 
+    fn planned_len(self) -> u64 {
+        u64_at(self.0, 24)
+    }
+
     fn previous_zxid(self) -> Zxid {
         u64_at(self.0, 40)
     }
@@ -195,6 +208,11 @@ impl<'a> Segment<'a> {
 
 /// Returns the value of the newest valid slot in a register's bytes.
 pub fn read_epochs(register: &[u8]) -> Option<Epochs> {
+    read_slots(register).max_by_key(|(number, _)| *number).map(|(_, epochs)| epochs)
+}
+
+/// Returns the number and the value of each valid slot.
+fn read_slots(register: &[u8]) -> impl Iterator<Item = (u64, Epochs)> {
     let slots = register.chunks(BLOCK).filter_map(|block| block.get(..SLOT_LEN));
     let is_valid = |slot: &&[u8]| {
         let mut checksum = crc32fast::Hasher::new();
@@ -202,8 +220,11 @@ pub fn read_epochs(register: &[u8]) -> Option<Epochs> {
         checksum.update(&slot[16..]);
         slot.starts_with(b"ringslot") && checksum.finalize() == u32_at(slot, 12)
     };
-    let value = &slots.filter(is_valid).max_by_key(|slot| u64_at(slot, 16))?[SLOT_VALUE_AT..];
-    Some(Epochs { accepted: u32_at(value, 1), current: u32_at(value, 5), generation: u64_at(value, 9) })
+    slots.filter(is_valid).map(|slot| {
+        let value = &slot[SLOT_VALUE_AT..];
+        let epochs = Epochs { accepted: u32_at(value, 1), current: u32_at(value, 5), generation: u64_at(value, 9) };
+        (u64_at(slot, 16), epochs)
+    })
 }
 
 fn read_members_version(file: &[u8]) -> Option<Zxid> {

@@ -415,8 +415,9 @@ impl Streams {
         flow.pumped();
         if is_early {
             // The acceptor's first bytes have overtaken its SYN-ACK.
-            let at = flow.schedule(now + MILLI).expect("the flow has data to deliver");
-            self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
+            if let Some(at) = flow.schedule(now + MILLI) {
+                self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
+            }
             return;
         }
         let reads = host.held_len < WINDOW;

@@ -30,8 +30,8 @@ use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Strea
 use crate::time::Clock;
 use crate::trace::{Detail, Trace};
 
-pub use context::Context;
 use context::Output;
+pub use context::{Context, Update};
 pub use traffic::Traffic;
 
 /// A program that runs on a simulated machine, such as a server or a client.
@@ -201,6 +201,8 @@ struct Machine<N: Node> {
     at_operation: Option<(usize, u64)>,
     mid_turn: Option<(usize, usize)>,
     aimed: Option<(usize, u64)>,
+    /// The index of the fault that waits for a truncation.
+    in_truncation: Option<usize>,
 }
 
 /// A set of simulated machines with their network, disks, clocks and faults.
@@ -211,6 +213,8 @@ pub struct World<N: Node> {
     streams: Streams,
     machines: Vec<Machine<N>>,
     plan: FaultPlan,
+    /// When its faults begin, in order.
+    fault_times: Vec<Micros>,
     /// For each fault in the plan, whether it currently keeps a node down. This is set from the crash until the fault
     /// ends.
     has_struck: Vec<bool>,
@@ -263,10 +267,14 @@ impl<N: Node> World<N> {
                     at_operation: None,
                     mid_turn: None,
                     aimed: None,
+                    in_truncation: None,
                 }
             })
             .collect();
+        let mut fault_times: Vec<Micros> = frame.plan.faults.iter().map(|planned| planned.begin).collect();
+        fault_times.sort_unstable();
         Self {
+            fault_times,
             setup: frame.setup,
             schedule,
             network,
@@ -432,6 +440,7 @@ impl<N: Node> World<N> {
             remedy: &mut slot.remedy,
             wants_notes: self.trace.wants(Detail::Notes),
             is_quiet: now >= self.plan.quiet_from,
+            fault_times: &self.fault_times,
             dialed: 0,
         };
         turn(&mut slot.node, &self.setup, &mut context);
@@ -533,12 +542,7 @@ impl<N: Node> World<N> {
                 self.trace.note(Detail::Notes, now, Some(node), || format!("{report:?}"));
                 self.reports.push_back((node, CheckerInput::Report(report)));
             }
-            Output::CriticalUpdate => {
-                let slot = &mut self.machines[node];
-                if let Some((fault, count)) = slot.aimed.take() {
-                    slot.at_operation = Some((fault, slot.disk.operations() + count));
-                }
-            }
+            Output::CriticalUpdate(update) => self.on_critical_update(node, update),
             Output::Note(line) => self.trace.note(Detail::Notes, now, Some(node), || line),
             Output::Exit { why } => {
                 self.trace.note(Detail::Notes, now, Some(node), || format!("exits: {why}"));

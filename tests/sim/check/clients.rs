@@ -5,6 +5,7 @@
 //! - [`replies`] compares each reply with the model's, and [`writes`] each transaction with the request that has caused it.
 //! - [`watcher`] predicts the events of a connection, and [`restoration`] those of setWatches.
 //! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections.
+//! - [`overdue`] checks that servers answer handshakes, and close the connections that they must not keep.
 //!
 //! Invariant: only a session's latest connection is followed. A client reads nothing more from the earlier ones.
 
@@ -13,6 +14,7 @@ pub mod closures;
 pub mod connection;
 pub mod expiry;
 pub mod handshake;
+pub mod overdue;
 pub mod replies;
 pub mod restoration;
 pub mod watcher;
@@ -36,6 +38,7 @@ use closures::Summary;
 use connection::Connection;
 use expiry::Lifetime;
 use handshake::Attempt;
+use overdue::Abandoned;
 use writes::RequestLog;
 
 /// The connections and the sessions of all clients.
@@ -44,6 +47,9 @@ pub struct Clients {
     streams: BTreeMap<StreamId, Stream>,
     sessions: BTreeMap<Session, SessionRecord>,
     admissions: Admissions,
+    abandoned: Abandoned,
+    /// For each server, when the last write was sent that it has executed.
+    written_at: BTreeMap<NodeId, Micros>,
     /// The connections that had a session, and have ended.
     ended: Vec<Summary>,
 }
@@ -112,6 +118,7 @@ impl Clients {
         }
         if matches!(traffic, Traffic::Left | Traffic::Lost) {
             self.admissions.on_ended(conn, facts.now);
+            self.abandoned.on_ended(conn);
         }
         let Some(mut stream) = self.streams.remove(&conn) else { return Ok(()) };
         let context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
@@ -161,6 +168,7 @@ impl Clients {
 
     /// Forgets the connections of a client that has crashed.
     pub fn on_crash(&mut self, client: NodeId, rules: &Rules) {
+        self.abandoned.on_crash(client);
         let streams: Vec<_> = self.streams.extract_if(.., |_, stream| stream.route.client == client).collect();
         for (_, stream) in streams {
             self.end(stream, None, rules);
@@ -182,7 +190,16 @@ impl Clients {
         if !matches!(entry.txn.change, Change::OpenSession { .. } | Change::CloseSession { .. }) {
             return Ok(());
         }
-        self.sessions.entry(entry.txn.stamp.session).or_default().lifetime.on_committed(entry, facts)
+        let record = self.sessions.entry(entry.txn.stamp.session).or_default();
+        if let Change::CloseSession { .. } = entry.txn.change
+            && let Some(stream) = record.conn.and_then(|conn| self.streams.get_mut(&conn))
+            && let Phase::Served(connection) = &mut stream.phase
+            && record.lifetime.was_opened()
+            && !connection.is_read_only()
+        {
+            connection.expect_close(facts.now);
+        }
+        record.lifetime.on_committed(entry, facts)
     }
 
     /// Checks that no reply, no close of a connection and no expiry is overdue.
@@ -191,10 +208,22 @@ impl Clients {
     /// If one is.
     pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
         for stream in self.streams.values() {
-            if let Phase::Served(connection) = &stream.phase {
-                connection.check_progress(facts)?;
+            let written_at = stream.route.server.and_then(|server| self.written_at.get(&server).copied()).unwrap_or(0);
+            match &stream.phase {
+                Phase::Dialing => overdue::check_silent(stream.route, facts)?,
+                Phase::Handshake(attempt) => {
+                    overdue::check_handshake(stream.route, attempt.sent_at, facts)?;
+                    overdue::check_overtaken(stream.route, attempt.sent_at, written_at, facts)?;
+                }
+                Phase::Served(connection) => {
+                    connection.check_progress(facts)?;
+                    connection.check_overtaken(written_at, facts)?;
+                    connection.check_eviction(&self.sessions[&connection.session()], facts)?;
+                }
+                Phase::Refused => {}
             }
         }
+        self.abandoned.check(facts)?;
         let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
         for (session, _) in facts.history.entry(facts.history.last()).state.sessions() {
             let record = &self.sessions[session];
@@ -220,6 +249,11 @@ impl Clients {
         closures::check(&self.ended, &self.sessions, facts)
     }
 
+    /// Forgets the handshakes, because the history that explains them has been rewound.
+    pub fn on_rewound(&mut self) {
+        self.admissions.forget_handshakes();
+    }
+
     /// Forgets all sessions, because a new ensemble has replaced theirs.
     pub fn forget_sessions(&mut self) {
         self.streams.retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
@@ -236,6 +270,9 @@ impl Clients {
                     self.sessions.get_mut(&handshake.session).filter(|it| it.password == Some(handshake.password));
                 let earlier = record.and_then(|record| record.on_resume(stream.route, &handshake, facts));
                 if let Some(earlier) = earlier.and_then(|conn| self.streams.remove(&conn)) {
+                    if let Phase::Served(_) = earlier.phase {
+                        self.abandoned.add(earlier.route, handshake.session);
+                    }
                     self.end(earlier, None, facts.rules);
                 }
                 stream.phase = Phase::Handshake(Attempt::new(handshake, facts));
@@ -261,12 +298,20 @@ impl Clients {
                 if attempt.handshake.session == 0 {
                     self.admissions.on_opened(stream.route, facts.now);
                 }
+                if let Some(connection) = &connection {
+                    self.abandoned.on_granted(connection.session(), facts.now);
+                }
                 stream.phase = connection.map_or(Phase::Refused, |connection| Phase::Served(Box::new(connection)));
                 Ok(())
             }
             Phase::Served(connection) => {
                 let record = self.sessions.get_mut(&connection.session()).expect("the session was granted");
-                connection.on_frame(frame, record, facts)
+                connection.on_frame(frame, record, facts)?;
+                if let Some(server) = stream.route.server {
+                    let written_at = self.written_at.entry(server).or_default();
+                    *written_at = connection.written_at().max(*written_at);
+                }
+                Ok(())
             }
             Phase::Dialing | Phase::Refused => {
                 Err("sessions: a connection without a session receives a frame".to_owned())

@@ -81,6 +81,11 @@ pub enum CheckEvent {
     Recovered(Stored),
     /// A member has found at its start that its data is damaged.
     FoundDamage,
+    /// A server has logged that a restart does not need its damaged files any more.
+    Healed {
+        /// Whether it still does.
+        needs_repair: bool,
+    },
     /// Whether a server's files need this work.
     Needs(Chore, bool),
     /// A member starts with a new, empty directory.

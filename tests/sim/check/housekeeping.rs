@@ -13,13 +13,15 @@ use crate::files::OnDisk;
 use crate::model::Zxid;
 use crate::model::request::Mode;
 use crate::model::state::Znode;
-use crate::network::{NodeId, contains};
+use crate::network::{NodeId, NodeSet, contains};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The time that the leader may need to delete all znodes that one sweep finds, and to commit that.
 const REAP_TIME: Micros = SECOND;
 /// The time that a server may need to write a snapshot, or to remove files.
 const FILE_TIME: Micros = SECOND;
+/// The time for the current snapshot and the next one, if sliced work is slow.
+const SLOW_SNAPSHOT_TIME: Micros = 5 * SECOND;
 /// A snapshot waits until the log has half the size of the tree. A transaction has more than half this many bytes.
 const TREE_BYTES_PER_TRANSACTION: u64 = 64;
 /// The transactions after a snapshot are counted at every zxid that is a multiple of this.
@@ -34,6 +36,8 @@ pub struct Chores {
     due: BTreeMap<(NodeId, Chore), Micros>,
     /// The largest size that the tree has had.
     tree_bytes_max: u64,
+    /// The servers that have healed their only damage.
+    healed: NodeSet,
 }
 
 impl Chores {
@@ -61,6 +65,44 @@ impl Chores {
         self.set(member, Chore::Snapshot, is_due, now, rules);
     }
 
+    /// Checks a server's claim that it has healed its files. It may not have found all damage yet, unless only one file has any.
+    ///
+    /// # Errors
+    /// If a restart still needs that file.
+    pub fn on_healed(&mut self, member: NodeId, needs_repair: bool, rules: &Rules) -> Result<(), String> {
+        let damage = rules.plan.faults.iter().filter_map(|planned| match planned.fault {
+            Fault::Damage { damage, .. } => Some(damage),
+            _ => None,
+        });
+        let is_one_file =
+            matches!(damage.collect::<Vec<_>>()[..], [only] if !matches!(only, Damage::WrongSnapshots(_)));
+        if !is_one_file || contains(rules.plan.failed_disks(Micros::MAX), member) {
+            return Ok(());
+        }
+        self.healed |= 1 << member;
+        if needs_repair {
+            Err(format!("scrubbing: n{member} has not healed the damage, but logs that"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Records a truncation, which may remove the snapshot that has healed a server's files.
+    pub fn on_truncation(&mut self, member: NodeId) {
+        self.healed &= !(1 << member);
+    }
+
+    /// Checks a server that finds damage at its start.
+    ///
+    /// # Errors
+    /// If it has claimed to have healed that.
+    pub fn on_damage(&self, member: NodeId) -> Result<(), String> {
+        if contains(self.healed, member) {
+            return Err(format!("scrubbing: n{member} finds damage at its start, although it has healed its files"));
+        }
+        Ok(())
+    }
+
     /// Forgets the work of a server that has stopped.
     pub fn on_crash(&mut self, member: NodeId) {
         self.due.retain(|(other, _), _| *other != member);
@@ -81,6 +123,7 @@ impl Chores {
         for ((member, chore), since) in self.due.iter().filter(|((member, _), _)| !contains(failed_disks, *member)) {
             let (check, patience) = match chore {
                 Chore::Repair => ("scrubbing", SCRUB_TIME + 2 * facts.rules.timing.scrub_pause.unwrap_or(0)),
+                Chore::Snapshot if facts.rules.has_slow_work => ("housekeeping", SLOW_SNAPSHOT_TIME),
                 Chore::Purge | Chore::Snapshot => ("housekeeping", FILE_TIME),
             };
             if facts.now > healthy_since.max(*since) + patience {

@@ -19,6 +19,7 @@ use super::rules::Rules;
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
 use crate::network::{NodeId, contains};
+use crate::schedule::Micros;
 
 /// The promises of all members.
 #[derive(Debug, Default)]
@@ -41,6 +42,8 @@ struct MemberPromises {
     synchronized: Option<Zxid>,
     /// The truncation points, each with the epoch of the leader that requested it.
     cuts: Vec<(u32, Zxid)>,
+    /// The last snapshot that was found to belong to the log's history.
+    checked_snapshot: Zxid,
     /// The number of snapshots that the member was told to adopt.
     generations: u64,
     /// A logged member list that is not durable yet, and the version of the list that must be stored before it.
@@ -89,6 +92,26 @@ impl Promises {
         }
     }
 
+    /// Checks that a member's newest snapshot is a part of the history in its log.
+    ///
+    /// # Errors
+    /// If it has transactions that the log has lost in a truncation.
+    pub fn check_snapshot(&mut self, member: NodeId, history: &History) -> Result<(), String> {
+        let own = self.members.entry(member).or_default();
+        let (snapshot, last) = (own.disk.snapshot, own.disk.durable.last);
+        let are_known = history.get(snapshot).is_some() && history.get(last).is_some();
+        if snapshot == own.checked_snapshot || epoch_of(snapshot) == epoch_of(last) || !are_known {
+            return Ok(());
+        }
+        own.checked_snapshot = snapshot;
+        if !history.includes(last, snapshot) {
+            return Err(format!(
+                "durability: n{member} has the snapshot {snapshot:#x}, which does not lead to {last:#x}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks that a member's disk still has what the member has acknowledged, and what was committed when it connected.
     ///
     /// # Errors
@@ -96,7 +119,7 @@ impl Promises {
     pub fn check_kept(&self, member: NodeId, history: &History, rules: &Rules) -> Result<(), String> {
         let own = &self.members[&member];
         let (kept, last) = (history.last_upto(own.kept), own.disk.durable.last.max(own.disk.registered.last));
-        if last < kept && !rules.is_scripted && !contains(rules.plan.damaged_disks(), member) {
+        if last < kept && !rules.is_scripted && !contains(rules.plan.damaged_disks(Micros::MAX), member) {
             return Err(format!(
                 "promises: the disk of n{member} is back at {last:#x}, but it has acknowledged {kept:#x}"
             ));
@@ -127,10 +150,15 @@ impl Promises {
             return Err(format!("promises: n{member} accepts epoch {epoch} after promising epoch {}", own.promised));
         }
         let durable = own.disk.durable;
-        if durable.epochs.accepted < epoch || (last as i64) > durable.last as i64 {
+        // A member asks for a snapshot with the start of the next epoch.
+        let claims_more = (last as i64) > durable.last as i64 && last != Zxid::from(epoch + 1) << 32;
+        if durable.epochs.accepted < epoch || claims_more {
             return Err(format!(
                 "durability: n{member} promises epoch {epoch} at {last:#x}, but its disk has {durable:x?}"
             ));
+        }
+        if own.disk.fallback.accepted < epoch {
+            return Err(format!("durability: n{member} promises epoch {epoch}, which only one slot has"));
         }
         own.promised = epoch;
         // A deposed leader does not know what its successor has committed.
@@ -156,6 +184,9 @@ impl Promises {
             }
             if durable.epochs.current < epoch || durable.last < own.synchronized.unwrap_or(0) {
                 return Err(format!("durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"));
+            }
+            if own.disk.fallback.current < epoch {
+                return Err(format!("durability: n{member} acknowledges epoch {epoch}, which only one slot has"));
             }
             own.adopted = own.adopted.max(epoch);
             upto = self.beginnings.get(&epoch).copied().unwrap_or(0);

@@ -56,7 +56,7 @@ struct MemberDisk {
 impl Quorums {
     /// Creates the state of members with empty disks.
     pub fn new(rules: &Rules) -> Quorums {
-        let damaged = rules.plan.damaged_disks();
+        let damaged = rules.plan.damaged_disks(Micros::MAX);
         let disk =
             |member| MemberDisk { is_fragile: rules.is_scripted || contains(damaged, member), ..MemberDisk::default() };
         Quorums {

@@ -32,6 +32,8 @@ pub struct Rules {
     pub may_fill_disk: bool,
     /// Whether the servers get more work than they can do in time.
     pub is_overloaded: bool,
+    /// Whether snapshots and other sliced work take long.
+    pub has_slow_work: bool,
     /// The faults.
     pub plan: FaultPlan,
     /// The longest time that a packet takes without a fault.
@@ -80,6 +82,8 @@ pub struct Timing {
     pub heartbeat: Micros,
     /// `ringkeeper.suspectAfterMs`.
     pub suspect_after: Micros,
+    /// `nio.sessionlessCnxnTimeout`.
+    pub handshake_timeout: Micros,
     /// `znode.container.checkIntervalMs`.
     pub reap_interval: Micros,
     /// `znode.container.maxNeverUsedIntervalMs`.

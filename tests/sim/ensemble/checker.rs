@@ -104,13 +104,16 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             && !members.has_quorum(intact.iter().fold(0, |set, node| set | 1 << node))
     }
 
-    /// Returns whether the clients have finished, and each server that does not serve may have missed a change of ports.
+    /// Returns whether a removed server was added again too early. Otherwise, whether the clients have finished, and each server
+    /// that does not serve may have missed a change of ports.
     fn needs_edit(&self, world: &mut World<Process>) -> bool {
         let Some(operator) = &world.setup_mut().operator else { return false };
+        let operator = operator.borrow();
+        if operator.has_edited_too_early() {
+            return true;
+        }
         let mut idle = (0..self.servers).filter(|node| self.checks.roles().current(*node).epoch().is_none()).peekable();
-        self.finished == self.clients
-            && idle.peek().is_some()
-            && idle.all(|node| operator.borrow().may_have_missed_move(node))
+        self.finished == self.clients && idle.peek().is_some() && idle.all(|node| operator.may_have_missed_move(node))
     }
 
     fn are_members_in_sync(&self) -> bool {
@@ -194,6 +197,7 @@ fn rules(WorldConfig { setup, plan, quality, .. }: &WorldConfig<Setup>, profile:
         has_lasting_faults: profile == Profile::Lasting,
         may_fill_disk: deployment.volume_bytes.is_some() || plan.has(|fault| matches!(fault, Fault::FullDisk { .. })),
         is_overloaded: setup.burst.is_some(),
+        has_slow_work: setup.has_slow_work,
         plan: plan.clone(),
         latency_max: quality.latency_max(),
         service: deployment.service(),

@@ -29,8 +29,6 @@ use watches::Watches;
 
 /// The maximum number of outstanding requests: for a normal client, and for an eager one that overloads its server.
 const OUTSTANDING_MAX: (usize, usize) = (6, 40);
-/// The percentage of clients that are eager.
-const EAGER_PERCENT: usize = 15;
 /// The percentage of clients, other than the first, that only sync and read. A write at a deposed leader is never
 /// committed and holds up all later syncs, so clients that write rarely notice a stale one.
 const READER_PERCENT: usize = 25;
@@ -40,6 +38,19 @@ const REPLIES_TO_FINISH: usize = 5;
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of requests that are reconfigurations, if membership is dynamic.
 const RECONFIG_PERCENT: usize = 7;
+/// The percentage of faults shortly before which a client takes a step, and the longest time before them.
+const RUSH_PERCENT: usize = 60;
+const RUSH_LEAD_MAX: Micros = 2 * MILLI;
+/// The percentage of such steps that end with a close of the session, and with a reconnect.
+const RUSH_CLOSE_PERCENT: usize = 15;
+const RUSH_RECONNECT_PERCENT: usize = 20;
+/// The percentage that begin with a reconfig, if membership is dynamic.
+const RUSH_RECONFIG_PERCENT: usize = 40;
+/// The percentage of closes after which a client that ever reconnects tries to resume the session.
+const RESUME_AFTER_CLOSE_PERCENT: usize = 30;
+/// The tokens of the timers for an ordinary step, and for one just before a fault.
+const STEP: u64 = 0;
+const RUSH: u64 = 1;
 /// The percentage of abandoned connections whose other side is not notified.
 const UNNOTICED_PERCENT: usize = 50;
 /// The percentage of connections that go to the same node as the previous one.
@@ -47,6 +58,8 @@ const RETURN_PERCENT: usize = 20;
 /// The percentage of connections that begin with a read of Keeper's feature flags, and with a sync.
 const FLAGS_PERCENT: usize = 80;
 const SYNC_PERCENT: usize = 50;
+/// The percentage of connections on which requests follow at once, while those of the previous one may be in flight.
+const FIRST_BURST_PERCENT: usize = 50;
 /// The percentage of connections that authenticate as another user too, if they begin with an auth packet.
 const SECOND_USER_PERCENT: usize = 35;
 /// The users as whom clients authenticate.
@@ -84,8 +97,18 @@ struct Habits {
     outstanding_max: usize,
     /// Whether it only syncs and reads.
     is_reader: bool,
-    /// Whether its xids restart on each connection, as kazoo's do.
-    restarts_xids: bool,
+    xids: Xids,
+}
+
+/// The first xid on a new connection.
+#[derive(Clone, Copy)]
+enum Xids {
+    /// The one after the last, as in the Java client.
+    Continue,
+    /// 1, as in kazoo.
+    Restart,
+    /// That of the oldest request without a reply, so that late writes have the same xids as new requests.
+    Reuse,
 }
 
 impl Habits {
@@ -97,13 +120,13 @@ impl Habits {
         let is_reader = !is_first && random.chance(READER_PERCENT);
         Habits {
             user: if is_operator { User::Super } else { random.pick(&USERS) },
-            outstanding_max: if is_reader || random.chance(EAGER_PERCENT) {
+            outstanding_max: if is_reader || random.chance(setup.workload.eager_percent) {
                 OUTSTANDING_MAX.1
             } else {
                 OUTSTANDING_MAX.0
             },
             is_reader,
-            restarts_xids: random.chance(50),
+            xids: random.pick(&[Xids::Continue, Xids::Restart, Xids::Reuse]),
         }
     }
 }
@@ -112,7 +135,7 @@ impl Habits {
 impl Client {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Client {
-        context.timer(1 + context.steady() % (100 * MILLI), 0);
+        context.timer(1 + context.steady() % (100 * MILLI), STEP);
         Client {
             setup: setup.clone(),
             habits: Habits::draw(setup, context),
@@ -134,6 +157,7 @@ impl Client {
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match (event, &mut self.link) {
+            (Event::Timer { token: RUSH }, _) => self.rush(context),
             (Event::Timer { .. }, _) => self.step(context),
             (Event::Opened { conn }, Some(link)) if link.conn == conn => self.send_handshake(conn, context),
             (Event::Bytes { conn, bytes }, Some(link)) if link.conn == conn => {
@@ -156,7 +180,13 @@ impl Client {
         } else {
             1 + context.random().bits() % longest
         };
-        context.timer(pause, 0);
+        context.timer(pause, STEP);
+        if let Some(time) = context.time_to_next_fault().filter(|time| *time <= pause)
+            && context.random().chance(RUSH_PERCENT)
+        {
+            let lead = context.random().bits() % RUSH_LEAD_MAX;
+            context.timer(time.saturating_sub(lead), RUSH);
+        }
         let now = context.steady();
         match &self.link {
             _ if now < self.sleeps_until => {}
@@ -176,7 +206,7 @@ impl Client {
         if now > link.received_at + patience && !is_idle {
             return self.hang_up(context);
         }
-        if link.outstanding().back() == Some(&Request::Close) {
+        if self.is_closing() {
             return;
         }
         let must_ping = now > link.sent_at + patience / 3;
@@ -185,15 +215,17 @@ impl Client {
                 self.send(last_write(), context);
             }
         } else if context.random().chance(workload.reconnect_percent) {
-            self.abandon(context);
-            // The next server may be behind what this client has seen. After a pause, its watches have missed changes instead.
-            if context.random().chance(50) {
-                self.dial(context);
+            if context.random().chance(60) {
+                self.send_burst(context);
             }
+            self.reconnect(context);
             return;
         } else if context.random().below(1000) < workload.nap_permille {
             return self.nap(timeout, context);
         } else if self.send_requests(context) {
+            if self.is_closing() && self.may_reconnect() && context.random().chance(RESUME_AFTER_CLOSE_PERCENT) {
+                self.reconnect(context);
+            }
             return;
         }
         if must_ping {
@@ -201,11 +233,44 @@ impl Client {
         }
     }
 
+    /// Sends requests that are in flight when a fault begins.
+    fn rush(&mut self, context: &mut Context<'_, Process>) {
+        let is_connected = self.link.as_ref().is_some_and(|link| link.is_established);
+        if !is_connected || self.is_closing() || context.steady() < self.sleeps_until {
+            return;
+        }
+        if self.setup.operator.is_some() && context.random().chance(RUSH_RECONFIG_PERCENT) {
+            self.send(workload::add_last_server(self.setup.servers), context);
+        }
+        self.send_burst(context);
+        if !self.is_closing() && context.random().chance(RUSH_CLOSE_PERCENT) {
+            self.send(Request::Close, context);
+        } else if self.may_reconnect() && context.random().chance(RUSH_RECONNECT_PERCENT) {
+            self.reconnect(context);
+        }
+    }
+
+    fn is_closing(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.outstanding().back() == Some(&Request::Close))
+    }
+
+    fn may_reconnect(&self) -> bool {
+        self.setup.workload.reconnect_percent > 0
+    }
+
+    /// The next server may be behind what this client has seen. After a pause, its watches have missed changes instead.
+    fn reconnect(&mut self, context: &mut Context<'_, Process>) {
+        self.abandon(context);
+        if context.random().chance(60) {
+            self.dial(context);
+        }
+    }
+
     /// Returns whether it has sent any request that gets a reply in turn.
     fn send_requests(&mut self, context: &mut Context<'_, Process>) -> bool {
         let outstanding = self.link.as_ref().map_or(0, |link| link.outstanding().len());
-        // The checks can tell when a proxy's member learns of an identity only if the connection is idle.
-        let may_authenticate = !self.is_proxied || (!self.is_authenticated && outstanding == 0);
+        // The checks can tell when a proxy's member learns of an identity only for the first one.
+        let may_authenticate = !self.is_proxied || !self.is_authenticated;
         if may_authenticate && context.random().chance(self.setup.workload.late_auth_percent) {
             let user =
                 if self.is_authenticated { context.random().pick(&USERS[..ORDINARY_USERS]) } else { self.habits.user };
@@ -214,13 +279,18 @@ impl Client {
         if outstanding >= self.habits.outstanding_max || !context.random().chance(70) {
             return false;
         }
-        // A reader spreads its requests, so that it still sends some late in a server's pause.
-        let burst_max = if self.habits.is_reader { 2 } else { self.habits.outstanding_max / 2 };
         let control_percent = if context.is_quiet() { 0 } else { self.setup.workload.control_percent };
         if context.random().chance(control_percent) {
             self.send(self.setup.workload.choose_control(self.setup.servers, context.random()), context);
-            return true;
+        } else {
+            self.send_burst(context);
         }
+        true
+    }
+
+    fn send_burst(&mut self, context: &mut Context<'_, Process>) {
+        // A reader spreads its requests, so that it still sends some late in a server's pause.
+        let burst_max = if self.habits.is_reader { 2 } else { self.habits.outstanding_max / 2 };
         for _ in 0..1 + context.random().below(burst_max) {
             let request = self.choose_request(context);
             let is_last = request == Request::Close;
@@ -234,7 +304,6 @@ impl Client {
                 break;
             }
         }
-        true
     }
 
     fn choose_request(&mut self, context: &mut Context<'_, Process>) -> Request {
@@ -315,7 +384,11 @@ impl Client {
         let link = self.link.take().expect("the client has a connection");
         context.note(|| format!("c{} is over", link.conn.0));
         self.handshake.seen = self.handshake.seen.max(link.seen);
-        self.next_xid = self.next_xid.max(link.next_xid);
+        self.next_xid = match self.habits.xids {
+            Xids::Continue => self.next_xid.max(link.next_xid),
+            Xids::Restart => 1,
+            Xids::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
+        };
         self.sleeps_until = self.sleeps_until.max(context.steady() + context.random().bits() % (200 * MILLI));
     }
 
@@ -355,7 +428,7 @@ impl Client {
             self.setup.workload.roster.add(granted.session);
         }
         self.handshake = Handshake { seen: self.handshake.seen, ..granted };
-        if let Some(link) = self.link.as_mut().filter(|_| !self.habits.restarts_xids) {
+        if let Some(link) = &mut self.link {
             link.next_xid = self.next_xid;
         }
         if context.random().chance(self.setup.workload.early_auth_percent) {
@@ -377,6 +450,9 @@ impl Client {
         }
         if context.random().chance(SYNC_PERCENT) {
             self.send(Request::one("/", Action::Sync), context);
+        }
+        if !context.is_quiet() && context.random().chance(FIRST_BURST_PERCENT) {
+            self.send_burst(context);
         }
     }
 

@@ -69,6 +69,8 @@ pub struct Deployment {
     pub data_limit_bytes: u64,
     /// The size of each server's volume, if it is limited.
     pub volume_bytes: Option<u64>,
+    /// The factor by which the servers' disks are slower than a local one.
+    pub disk_slowness: u64,
     /// The limits that no setting changes.
     pub limits: FixedLimits,
     /// The size of a socket's send buffer. It is at least [`WINDOW`].
@@ -119,6 +121,7 @@ impl Deployment {
             segment_kib,
             data_limit_bytes: 0,
             volume_bytes: None,
+            disk_slowness: 1,
             limits,
             send_buffer_len,
         }
@@ -164,6 +167,7 @@ impl Deployment {
             sync_limit: time("tickTime") * self.number("syncLimit").unwrap_or(0),
             heartbeat: time("ringkeeper.heartbeatMs"),
             suspect_after: time("ringkeeper.suspectAfterMs"),
+            handshake_timeout: time("nio.sessionlessCnxnTimeout"),
             reap_interval: time("-Dznode.container.checkIntervalMs"),
             unused_container: time("-Dznode.container.maxNeverUsedIntervalMs"),
             scrub_pause: self.number("ringkeeper.scrub.pauseMs").map(|ms| ms * MILLI),

@@ -23,6 +23,17 @@ pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams
     }
 }
 
+/// Cuts the power of all servers after the other faults, so that each must recover from what those have left on its disk.
+pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+    let begin = plan.quiet_from + random.bits() % (600 * MILLI);
+    let end = begin + 10 * MILLI;
+    for node in 0..draw.setup.servers {
+        let fault = Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
+        plan.faults.push(PlannedFault { begin, end, fault });
+    }
+    plan.quiet_from = end;
+}
+
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
 pub fn wipe(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
     let servers = draw.setup.servers;
@@ -87,7 +98,7 @@ impl DamageStyle {
             }
             DamageStyle::Late => {
                 deployment.set(&format!("ringkeeper.scrub.pauseMs={}", SCRUB_PAUSE / MILLI));
-                deployment.set(&format!("snapCount={}", random.pick(&[60, 200, 1000])));
+                deployment.set(&format!("snapCount={}", random.pick(&[20, 60, 200, 1000])));
             }
             DamageStyle::Harmless => deployment.set("snapCount=20"),
         }
@@ -107,7 +118,8 @@ impl DamageStyle {
             end,
             fault: Fault::Crash { node, how: Crash::Process, when: CrashPoint::Now },
         };
-        for _ in 0..if self == DamageStyle::Harmless { 1 } else { 1 + random.below(3) } {
+        let count = if self == DamageStyle::Harmless { 1 } else { random.pick(&[1, 1, 1, 2, 3]) };
+        for _ in 0..count {
             // Late in the run, so that there are snapshots and old segments.
             let begin = match self {
                 DamageStyle::Late => draw.span - 1,
@@ -116,7 +128,7 @@ impl DamageStyle {
             let (damage, is_down) = match self {
                 DamageStyle::Mixed if random.chance(70) => (Damage::draw(random, true), true),
                 DamageStyle::Mixed => (Damage::draw(random, false), false),
-                DamageStyle::Scrubbed | DamageStyle::Late => (Damage::draw_wrong_byte(random), false),
+                DamageStyle::Scrubbed | DamageStyle::Late => (Damage::draw_scrubbable(random), false),
                 DamageStyle::Harmless => (Damage::draw_harmless(random), true),
             };
             plan.faults.extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (draw.span / 6))));

@@ -41,6 +41,8 @@ pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
     // A learner that is slightly behind gets its transactions from memory, from the log, or in a snapshot.
     deployment.limits.history_bytes = random.pick(&[2 << 10, 2 << 10, 8 << 10, 64 << 10]);
     deployment.limits.short_log_bytes = random.pick(&[0, 4 << 10, 4 << 20, 4 << 20]);
+    // Requests and faults meet transactions in flight only if a commit takes some time.
+    deployment.disk_slowness = random.pick(&[1, 1, 10, 40]);
     setup.has_slow_work = random.chance(40);
     if setup.workload.focus == Focus::Scans {
         deployment.limits.slice_halvings = random.pick(&[7, 9]);
@@ -62,14 +64,14 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     if random.chance(33) && !keeps_leader {
         (workload.control_percent, workload.control_weights) = random.pick(&[(3, [2, 1, 1]), (20, ONLY_CLOSES)]);
     }
-    if random.chance(if workload.focus == Focus::Sessions { 35 } else { 15 }) {
+    if random.chance(if matches!(workload.focus, Focus::Sessions | Focus::Limits) { 35 } else { 15 }) {
         deployment.set("localSessionsEnabled=true");
         deployment.set("localSessionsUpgradingEnabled=true");
     }
     if random.chance(50) {
         deployment.set("readonlymode.enabled=true");
     }
-    if (random.chance(70) || workload.focus == Focus::Limits) && nodes - setup.servers > 2 {
+    if (random.chance(70) || matches!(workload.focus, Focus::Limits | Focus::Sessions)) && nodes - setup.servers > 2 {
         setup.visitor = Some(nodes - 1);
     }
     // A session that is closed has requests in flight only if they race with the operator's.
@@ -82,10 +84,10 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
     // Some profiles aim their faults at the member that leads without priorities.
-    let priority_percent = if matches!(profile, Profile::Failovers | Profile::Isolation) { 20 } else { 50 };
+    let priority_percent = if matches!(profile, Profile::Failovers | Profile::Isolation) { 30 } else { 50 };
     if random.chance(priority_percent) && !deployment.is_standalone && profile != Profile::Lasting {
         deployment.priorities = (0..setup.servers).map(|_| random.pick(&[0, 1, 1, 2, 100])).collect();
-        deployment.limits.priority_wait_ms = random.pick(&[50, 300, 1000]);
+        deployment.limits.priority_wait_ms = random.pick(&[1, 50, 300, 1000]);
     }
 }
 

@@ -11,7 +11,11 @@ use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
+/// The start of the line with which the scrubber reports that it has made the damaged files unnecessary.
+pub const HEALED: &str = "the damage is healed";
+
 thread_local! {
+    static HAS_HEALED: Cell<bool> = const { Cell::new(false) };
     static LINES: Cell<u32> = const { Cell::new(0) };
     static ERRORS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
     static CAUGHT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -37,6 +41,7 @@ pub fn install() {
     // An earlier run on this thread may have ended with a panic.
     LINES.set(0);
     ERRORS.take();
+    HAS_HEALED.set(false);
 }
 
 /// Returns how many lines were logged at the default level since the last call.
@@ -47,6 +52,11 @@ pub fn take_line_count() -> u32 {
 /// Returns the messages of the errors that were logged since the last call.
 pub fn take_errors() -> Vec<String> {
     ERRORS.take()
+}
+
+/// Returns whether a server has logged [`HEALED`] since the last call.
+pub fn take_healed() -> bool {
+    HAS_HEALED.take()
 }
 
 /// Runs `act` and returns the lines that it logged.
@@ -77,11 +87,19 @@ impl<S: Subscriber> Layer<S> for LineCounter {
             LINES.set(LINES.get() + 1);
         }
         if level == Level::ERROR {
-            event.record(&mut |field: &Field, value: &dyn Debug| {
-                if field.name() == "message" {
-                    ERRORS.with_borrow_mut(|errors| errors.push(format!("{value:?}")));
-                }
-            });
+            ERRORS.with_borrow_mut(|errors| errors.push(message_of(event)));
+        } else if event.metadata().target().ends_with("scrub") && message_of(event).starts_with(HEALED) {
+            HAS_HEALED.set(true);
         }
     }
+}
+
+fn message_of(event: &Event<'_>) -> String {
+    let mut message = String::new();
+    event.record(&mut |field: &Field, value: &dyn Debug| {
+        if field.name() == "message" {
+            message = format!("{value:?}");
+        }
+    });
+    message
 }

@@ -30,6 +30,7 @@ use super::{Report, Setup, address_of, node_of};
 use crate::disk::SimDisk;
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
+use crate::world::Update;
 use sockets::{SocketOp, Sockets};
 use threads::Submitted;
 
@@ -48,7 +49,7 @@ pub enum Output {
     /// A report to the checker.
     Report(Report),
     /// The start of a disk update that aimed crashes target.
-    CriticalUpdate,
+    CriticalUpdate(Update),
 }
 
 /// A simulated machine with one server process.

@@ -31,6 +31,7 @@ use crate::files::{self, Stored};
 use crate::model::Zxid;
 use crate::network::contains;
 use crate::schedule::Micros;
+use crate::world::Update;
 
 /// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
 /// for commits, and one more for the last items of these slices.
@@ -39,8 +40,13 @@ pub const TURN_UNITS_MAX: u64 = 6 * SLICE_UNITS;
 /// The mean number of turns until a snapshot finds a corrupt znode. A new leader needs about as many to become active.
 const TURNS_TO_CORRUPTION: usize = 12;
 
+/// The most turns in which a member ends its term, once it knows that its tree is wrong.
+const TURNS_TO_LEAVE: u32 = 30;
+
 /// If sliced work is slow: the longest delay of a turn while the server writes a snapshot or synchronizes a learner.
 const COPY_DELAY_MAX: usize = 2000;
+/// Likewise while a learner joins its next leader, and its clients wait.
+const REJOIN_DELAY_MAX: usize = 15_000;
 
 /// The monitor of one server process.
 pub struct ServerMonitor {
@@ -51,6 +57,8 @@ pub struct ServerMonitor {
     is_scripted: bool,
     divergence_percent: usize,
     has_slow_work: bool,
+    /// Whether a learner is also slow to join its next leader. No proxy could hide such a long election.
+    rejoins_slowly: bool,
     is_standalone: bool,
     may_be_damaged: bool,
     state: RefCell<State>,
@@ -82,6 +90,8 @@ struct State {
     divergence: Divergence,
     /// Whether the tree is corrupt in memory, and the member has not noticed yet.
     is_tree_corrupt: bool,
+    /// The turns within which the member must end its term, because it has found its tree to be wrong.
+    turns_to_leave: Option<u32>,
     /// Whether the log was told to end. Its executor may then exit.
     has_log_ended: bool,
     may_trees_differ: bool,
@@ -119,6 +129,7 @@ impl ServerMonitor {
         ServerMonitor {
             is_standalone: setup.deployment.is_standalone,
             has_slow_work: setup.has_slow_work,
+            rejoins_slowly: setup.has_slow_work && setup.proxies.as_ref().is_none_or(|proxies| !proxies.is_seamless),
             may_be_damaged: contains(setup.damaged, machine.node),
             machine,
             operator: setup.operator.clone(),
@@ -196,7 +207,9 @@ impl ServerMonitor {
     fn report_vote(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
         let was_looking = std::mem::replace(&mut state.is_looking, peer.is_looking());
-        if peer.is_looking() && !was_looking && !peer.is_damaged() && !self.may_be_damaged {
+        // The checks do not learn when a script damages files.
+        let has_unknown_files = self.is_scripted && self.may_be_damaged;
+        if peer.is_looking() && !was_looking && !peer.is_damaged() && !has_unknown_files {
             self.report(CheckEvent::Votes { last: peer.history().last().to_u64() });
         }
     }
@@ -229,19 +242,25 @@ impl ServerMonitor {
         if self.has_slow_work && is_copying(replica) {
             self.machine.delay_step(self.machine.random_below(COPY_DELAY_MAX) as Micros);
         }
+        if self.rejoins_slowly && state.is_suspended && state.caught_up_to.is_some() {
+            self.machine.delay_step(self.machine.random_below(REJOIN_DELAY_MAX) as Micros);
+        }
         let Some(member) = replica.member() else { return };
+        state.check_leaves(member);
         let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
         assert!(!takes_part || !state.is_tree_discarded, "a member votes or keeps clients without a tree");
         self.operator.iter().for_each(|operator| operator.borrow_mut().on_turn(self.machine.node, member));
         match state.divergence {
             Divergence::Planned if state.is_serving => {
                 state.divergence = Divergence::Happened;
+                state.turns_to_leave = Some(TURNS_TO_LEAVE);
                 drop(state);
                 replica.replace_diverged_tree(Now::read());
             }
             Divergence::Happened if !member.peer().is_damaged() => state.divergence = Divergence::Healed,
             _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica) => {
                 state.is_tree_corrupt = false;
+                state.turns_to_leave = Some(TURNS_TO_LEAVE);
                 drop(state);
                 replica.reload_corrupt_tree(Now::read());
             }
@@ -264,6 +283,12 @@ fn is_copying(replica: &Replica) -> bool {
 impl State {
     fn check_log_is_open(&self) {
         assert!(!self.has_log_ended, "shutdown: an entry was sent to the log after its end");
+    }
+
+    fn check_leaves(&mut self, member: &Member) {
+        let turns = self.turns_to_leave.filter(|_| member.peer().leader().is_some());
+        assert!(turns != Some(0), "identical trees: a member stays in its term with a tree that it knows to be wrong");
+        self.turns_to_leave = turns.map(|turns| turns - 1);
     }
 
     fn check_digest(&self, tree: &Tree) {
@@ -365,7 +390,8 @@ impl Monitor for ServerMonitor {
             ToLog::Save { .. } | ToLog::BeginState { .. } | ToLog::EndState { .. } | ToLog::Reload => {}
             _ => return,
         }
-        self.machine.output(Output::CriticalUpdate);
+        let update = if let ToLog::Truncate { .. } = command { Update::Truncation } else { Update::Other };
+        self.machine.output(Output::CriticalUpdate(update));
     }
 
     fn on_announced(&self, txn: &Txn) {

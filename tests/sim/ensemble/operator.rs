@@ -45,6 +45,8 @@ pub struct Operator {
     /// For each server whose list was edited to add it again: the version that was in effect then. An edit replaces the
     /// lists in the data.
     edited_at: BTreeMap<NodeId, u64>,
+    /// For each running server: the last configuration that it has received from a leader when that was already committed.
+    received: BTreeMap<NodeId, u64>,
     /// Whether a member has had other ports than its first ones.
     has_moved: bool,
     /// An injected bug: servers lose the committed configuration in their data at each start.
@@ -81,6 +83,7 @@ impl Operator {
             bases: BTreeMap::new(),
             first: BTreeMap::new(),
             edited_at: BTreeMap::new(),
+            received: BTreeMap::new(),
             has_moved: false,
             trusts_configuration: false,
             stale_percent: 50,
@@ -94,6 +97,7 @@ impl Operator {
     /// Decides the configuration and data directory of a server that starts on `disk`.
     pub fn start(&mut self, node: NodeId, disk: &SimDisk, random: &mut Random) -> Start {
         let me = Sid::new(node as u64 + 1);
+        self.received.remove(&node);
         let file = self.files.get(&node).cloned();
         let was_removed = file.as_ref().is_some_and(|list| list.member(me).is_none());
         let is_replaced = was_removed && self.may_replace(node, me) && random.chance(self.replace_percent);
@@ -161,7 +165,8 @@ impl Operator {
     /// Checks the configurations with which a server votes. If the proposed one was never committed, the one before it
     /// is still in effect, and the server must require a quorum of that.
     fn check_electorate(&self, node: NodeId, electorate: &Electorate) {
-        let Some(base) = electorate.proposed().and_then(|proposed| self.bases.get(&proposed.version())) else { return };
+        let proposed = electorate.versions().1.filter(|version| self.received.get(&node) != Some(version));
+        let Some(base) = proposed.and_then(|version| self.bases.get(&version)) else { return };
         let committed = electorate.committed();
         let is_edited = self.edited_at.get(&node) == Some(&base.version())
             && self.files.get(&node).is_some_and(|file| file.is_same_membership(committed));
@@ -186,6 +191,8 @@ impl Operator {
         }
         if peer.is_looking() {
             self.check_electorate(node, peer.electorate());
+        } else if peer.electorate().versions().1 == Some(self.current.version()) && is_learning(member) {
+            self.received.insert(node, self.current.version());
         }
     }
 
@@ -194,8 +201,22 @@ impl Operator {
         self.has_moved && self.files.get(&node).is_some_and(|file| file.version() < self.current.version())
     }
 
+    /// Returns whether a server still has the list with which it was added again, and a voter has missed a change before that.
+    pub fn has_edited_too_early(&self) -> bool {
+        let voters =
+            || self.files.iter().filter(|(node, _)| self.current.voters().contains(&Sid::new(**node as u64 + 1)));
+        self.edited_at.iter().any(|(node, version)| {
+            self.files[node].version() == 0 && voters().any(|(_, file)| (1..*version).contains(&file.version()))
+        })
+    }
+
     /// Records that a server has saved a configuration in its file.
     pub fn on_saved(&mut self, node: NodeId, list: &EnsembleConfig) {
         self.files.insert(node, Arc::new(list.clone()));
     }
+}
+
+fn is_learning(member: &Member) -> bool {
+    let state = member.peer().state_name();
+    state.ends_with("synchronization") && !state.starts_with("leading")
 }

@@ -139,7 +139,7 @@ impl Program {
             match output {
                 Output::Socket(operation) => self.execute(operation, tap, context),
                 Output::Report(report) => context.report(report),
-                Output::CriticalUpdate => context.begin_critical_update(),
+                Output::CriticalUpdate(update) => context.begin_critical_update(update),
             }
         }
         if let Some(why) = self.exit.take() {

@@ -22,7 +22,7 @@ use super::monitor::ServerMonitor;
 use super::operator::Start;
 use super::program::{Program, Tap};
 use super::quorum_tap::QuorumTap;
-use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, Setup, remedy};
+use super::{PORT_SHIFT, Process, QUORUM_PORT, Report, Setup, log_capture, remedy};
 use crate::check::event::{CheckEvent, Chore};
 use crate::faults::Fault;
 use crate::files::{FileReader, OnDisk};
@@ -33,6 +33,8 @@ use crate::world::{Context, Event};
 
 /// The reason for the exit of a server that was asked to stop.
 pub const STOPPED: &str = "stopped";
+/// The percentage of servers that are killed after a failed call or after healing, so that they must recover from what that leaves.
+const RESTART_PERCENT: usize = 50;
 /// How often the files are counted, and searched for damage while they have some.
 const INSPECTION_INTERVAL: Micros = 200 * MILLI;
 
@@ -57,6 +59,8 @@ struct Watch {
     inspect_at: Option<Micros>,
     /// When they are next counted.
     count_at: Micros,
+    /// Whether this event has left the files in a state that few restarts meet.
+    has_unusual_files: bool,
 }
 
 impl Server {
@@ -67,6 +71,7 @@ impl Server {
         if setup.deployment.volume_bytes.is_some() {
             context.disk().mem().set_capacity(setup.deployment.volume_bytes);
         }
+        context.disk().set_base_slowness(setup.deployment.disk_slowness);
         let (stop, may_fail) = (Stop::default(), contains(setup.may_fail, context.id()));
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
@@ -92,6 +97,7 @@ impl Server {
             is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
             inspect_at: Some(0),
             count_at: 0,
+            has_unusual_files: false,
         };
         let mut server = Server { program, stop, watch, sync_break_percent: setup.sync_break_percent };
         server.run(context);
@@ -162,6 +168,9 @@ impl Server {
         server::monitor::set(Some(Rc::clone(&self.watch.monitor) as _));
         server::executor::turn::inspector::set(Some(Rc::clone(&self.watch.monitor) as _));
         self.program.run(&mut self.watch, context);
+        if self.watch.has_unusual_files && context.random().chance(RESTART_PERCENT) {
+            context.exit("killed, so that it recovers from these files");
+        }
     }
 }
 
@@ -197,6 +206,14 @@ impl Watch {
         context.report(Report::Check(CheckEvent::Needs(Chore::Repair, needs_repair)));
     }
 
+    fn check_healed(&mut self, context: &mut Context<'_, Process>) {
+        let has_healed = log_capture::take_healed() && self.is_scrubbed;
+        let Some((_, on_disk)) = self.last_read.filter(|_| has_healed) else { return };
+        let needs_repair = self.files.needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
+        context.report(Report::Check(CheckEvent::Healed { needs_repair }));
+        self.has_unusual_files = true;
+    }
+
     fn count_files(&mut self, context: &mut Context<'_, Process>) {
         let now = context.world_time();
         let Some((_, on_disk)) = self.last_read.filter(|_| now >= self.count_at) else { return };
@@ -209,6 +226,8 @@ impl Watch {
 impl Tap for Watch {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
         self.read_files(context);
+        self.has_unusual_files = context.disk().take_has_failed();
+        self.check_healed(context);
         self.inspect_files(context);
         self.count_files(context);
     }

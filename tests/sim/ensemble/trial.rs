@@ -10,11 +10,12 @@ use zab::config::EnsembleConfig;
 use super::checker::EnsembleChecker;
 use super::client::workload::Workload;
 use super::deployment::Deployment;
-use super::extra_faults::{DamageStyle, corrupt_trees, delay_joiners, replace_observers, wipe};
+use super::extra_faults::{DamageStyle, corrupt_trees, delay_joiners, replace_observers, restart_all, wipe};
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
 use crate::check::progress::STEADY;
-use crate::faults::{FaultPlan, PlanLimits, Profile};
+use crate::faults::leader::LeaderFault;
+use crate::faults::{Fault, FaultPlan, PlanLimits, Profile};
 use crate::network::NetworkQuality;
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -163,6 +164,9 @@ impl EnsembleTrial {
         }
         delay_joiners(random, &mut plan, draw);
         let is_rough = matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos);
+        if (is_rough || self.profile == Profile::Elections) && random.chance(35) {
+            restart_all(random, &mut plan, draw);
+        }
         if is_rough && random.chance(10) {
             wipe(random, &mut plan, draw);
         }
@@ -231,7 +235,7 @@ impl EnsembleTrial {
     pub(super) fn play_with(&self, mut params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         // Only there does a member have time to heal before the next one fails.
         params.setup.divergence_percent = if self.profile == Profile::Rolling { 50 } else { 0 };
-        params.setup.damaged = plan.damaged_disks();
+        params.setup.damaged = plan.damaged_disks(Micros::MAX);
         let random = &mut Random::new(!seed);
         let style = DamageStyle::of(self.profile, seed);
         // Damaged files and replaced directories are set aside, and only an operator removes them.
@@ -241,10 +245,25 @@ impl EnsembleTrial {
         if let Some(style) = style {
             style.prepare(random, &mut params.setup);
         }
+        if plan.has(needs_large_writes) && random.chance(70) {
+            params.setup.deployment.segment_kib = 64;
+            params.setup.workload.large_writer_percent = 100;
+            params.setup.workload.eager_percent = 40;
+        }
         if random.chance(20) && !sets_files_aside && self.profile != Profile::Lasting {
             features::limit_volume(random, &mut params.setup.deployment);
         }
         let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), ());
         Outcome { result: checker.run(&mut world), trace: world.into_trace() }
     }
+}
+
+/// Returns whether a fault matters most when the log reaches the end of a segment, or a link's buffers fill.
+fn needs_large_writes(fault: &Fault) -> bool {
+    use LeaderFault::{CrashInTruncation, FailingTruncation, SlowLink};
+    matches!(
+        fault,
+        Fault::FullDisk { .. }
+            | Fault::OnLeader { fault: CrashInTruncation(_) | FailingTruncation(_) | SlowLink(..), .. }
+    )
 }

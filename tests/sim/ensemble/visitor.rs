@@ -1,9 +1,9 @@
 //! A client whose sessions are short and end badly. It has several connections at once, and accepts read-only servers.
 //!
-//! Each visit opens a session, or tries to take one that is not its own. It sends a few requests, and ends in one of several ways.
+//! Each visit opens a session, resumes an earlier one that may have ended, or tries to take one that is not its own. It sends a few requests, and ends in one of several ways.
 //! No run waits for the visitor, and it stops with the faults.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use support::random::Random;
 
@@ -26,6 +26,14 @@ const PAUSE_MAX: Micros = 500 * MILLI;
 const VISITS_MAX: usize = 6;
 /// The percentage of visits that stay in use, so that they overlap with later ones.
 const ACTIVE_PERCENT: usize = 30;
+/// The percentage of visits that send no handshake.
+const SILENT_PERCENT: usize = 5;
+/// The percentage of visits that resume the session of an earlier one, and the number of latest ones among which they choose.
+const RESUME_PERCENT: usize = 40;
+const RECENT_SESSIONS: usize = 3;
+/// The percentage of faults shortly before which a visit begins, and the longest time before them.
+const RUSH_PERCENT: usize = 50;
+const RUSH_LEAD_MAX: Micros = 3 * MILLI;
 /// The most visits that leak watches.
 const LEAKS: usize = 3;
 /// The length of each path that it watches to reach the limit on watches.
@@ -37,29 +45,48 @@ const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
 pub struct Visitor {
     servers: usize,
     request_len_max: usize,
-    /// The limit on watches, once for each further visit that tries to exceed it.
-    watch_limits: Vec<usize>,
+    /// The size of the watches that each further visit sets, if it leaks some.
+    leaks: Vec<usize>,
     roster: Roster,
     requests: Requests,
     visits: VecDeque<Link>,
     /// The open visits that it keeps in use, and the server of the last visit.
     active: BTreeSet<StreamId>,
     server: NodeId,
+    /// The server of each visit that has not been answered, and its handshake.
+    dialed: BTreeMap<StreamId, (NodeId, Handshake)>,
+    /// The sessions that it has got, oldest first.
+    sessions: Vec<KnownSession>,
+}
+
+/// A session that a visit has got.
+struct KnownSession {
+    conn: StreamId,
+    server: NodeId,
+    handshake: Handshake,
 }
 
 impl Visitor {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Visitor {
         context.timer(PAUSE_MAX, 0);
+        let leaks = match setup.deployment.service().watch_bytes {
+            None => Vec::new(),
+            // The server must keep this connection.
+            Some(limit) if context.random().chance(40) => vec![limit * 2 / 3],
+            Some(limit) => vec![2 * limit; LEAKS],
+        };
         Visitor {
             servers: setup.servers,
             request_len_max: setup.deployment.request_len_max,
-            watch_limits: setup.deployment.service().watch_bytes.map_or(Vec::new(), |limit| vec![limit; LEAKS]),
+            leaks,
             roster: setup.workload.roster.clone(),
             requests: Requests::new(setup, Random::new(context.random().bits())),
             visits: VecDeque::new(),
             active: BTreeSet::new(),
             server: 0,
+            dialed: BTreeMap::new(),
+            sessions: Vec::new(),
         }
     }
 
@@ -67,26 +94,30 @@ impl Visitor {
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Timer { .. } => self.visit_next(context),
-            Event::Opened { conn } => {
-                let handshake = self.choose_handshake(context.random());
-                context.send(conn, handshake.encode());
-            }
-            Event::Bytes { conn, bytes } => {
-                let Some(link) = self.visits.iter_mut().find(|link| link.conn == conn) else { return };
-                link.on_bytes(&bytes);
-                while let Some(received) = link.receive(context) {
-                    match received {
-                        Received::Granted(_) if !self.watch_limits.is_empty() && context.random().chance(40) => {
-                            leak_watches(link, self.watch_limits.pop().expect("it is not empty"), context);
-                        }
-                        Received::Granted(_) if context.random().chance(ACTIVE_PERCENT) => _ = self.active.insert(conn),
-                        Received::Granted(_) => use_session(link, &mut self.requests, self.request_len_max, context),
-                        _ => {}
-                    }
-                }
-            }
+            Event::Opened { .. } if context.random().chance(SILENT_PERCENT) => {}
+            Event::Opened { conn } => context.send(conn, self.dialed[&conn].1.encode()),
+            Event::Bytes { conn, bytes } => self.on_bytes(conn, &bytes, context),
             Event::Closed { conn, .. } => self.visits.retain(|link| link.conn != conn),
             _ => {}
+        }
+    }
+
+    fn on_bytes(&mut self, conn: StreamId, bytes: &[u8], context: &mut Context<'_, Process>) {
+        let Some(link) = self.visits.iter_mut().find(|link| link.conn == conn) else { return };
+        link.on_bytes(bytes);
+        while let Some(received) = link.receive(context) {
+            let Received::Granted(handshake) = received else { continue };
+            let (server, asked) = self.dialed.remove(&conn).expect("a handshake is answered once");
+            self.sessions.push(KnownSession { conn, server, handshake });
+            if asked.session != 0 && context.random().chance(50) {
+                // The resume is the last contact.
+            } else if !self.leaks.is_empty() && context.random().chance(40) {
+                leak_watches(link, self.leaks.pop().expect("it is not empty"), context);
+            } else if context.random().chance(ACTIVE_PERCENT) {
+                self.active.insert(conn);
+            } else {
+                use_session(link, &mut self.requests, self.request_len_max, context);
+            }
         }
     }
 
@@ -104,12 +135,36 @@ impl Visitor {
         if context.random().chance(50) {
             self.server = context.random().below(self.servers);
         }
+        let mut handshake = self.choose_handshake(context.random());
+        if !self.sessions.is_empty() && context.random().chance(RESUME_PERCENT) {
+            handshake = self.return_to_session(handshake, context);
+        }
         let node = self.server;
         let conn = context.dial(node, CLIENT_PORT, SECOND);
         context.note(|| format!("c{} goes to n{node}", conn.0));
+        self.dialed.insert(conn, (node, handshake));
         self.visits.push_back(Link::new(conn, context.steady()));
-        let pause = 1 + context.random().bits() % PAUSE_MAX;
+        let mut pause = 1 + context.random().bits() % PAUSE_MAX;
+        if let Some(time) = context.time_to_next_fault().filter(|time| (RUSH_LEAD_MAX..pause).contains(time))
+            && context.random().chance(RUSH_PERCENT)
+        {
+            pause = time - context.random().bits() % RUSH_LEAD_MAX;
+        }
         context.timer(pause, 0);
+    }
+
+    /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of `fresh`.
+    fn return_to_session(&mut self, fresh: Handshake, context: &mut Context<'_, Process>) -> Handshake {
+        let age = context.random().below(self.sessions.len().min(RECENT_SESSIONS));
+        let KnownSession { conn, server, handshake } = self.sessions.remove(self.sessions.len() - 1 - age);
+        if let Some(index) = self.visits.iter().position(|link| link.conn == conn) {
+            self.visits.remove(index);
+            context.abort(conn);
+        }
+        if context.random().chance(70) {
+            self.server = server;
+        }
+        Handshake { session: handshake.session, password: handshake.password, ..fresh }
     }
 
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
@@ -147,9 +202,9 @@ fn use_session(link: &mut Link, requests: &mut Requests, request_len_max: usize,
     }
 }
 
-/// Sets watches that need twice as much memory as the limit allows.
-fn leak_watches(link: &mut Link, limit_bytes: usize, context: &mut Context<'_, Process>) {
-    for number in 0..2 * limit_bytes / LONG_PATH_LEN {
+/// Sets watches that need about `bytes` of memory.
+fn leak_watches(link: &mut Link, bytes: usize, context: &mut Context<'_, Process>) {
+    for number in 0..bytes / LONG_PATH_LEN {
         link.send(Request::one(&format!("/{number:x<LONG_PATH_LEN$}"), Action::Exists { watch: true }), context);
     }
 }

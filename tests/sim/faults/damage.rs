@@ -26,6 +26,8 @@ pub enum Damage {
     WrongByte(u16, u32),
     /// A byte changes in one of the newest batches of the log.
     WrongRecentByte(u16, u32),
+    /// A byte changes in the segment before the newest one.
+    WrongEarlierByte(u32),
     /// A byte changes in one slot of the epochs.
     WrongSlot(bool),
     /// A byte changes in the newest snapshot, if an older one can replace it.
@@ -34,6 +36,8 @@ pub enum Damage {
     WrongSnapshots(u32),
     /// A snapshot or segment loses its second half.
     ShortenedFile(u16),
+    /// The segment before the newest one loses its last block.
+    ShortenedRecentSegment,
     /// A snapshot or segment is deleted.
     DeletedFile(u16),
     /// The segment before the newest one is deleted.
@@ -45,22 +49,24 @@ pub enum Damage {
 impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
-        match random.below(if is_down { 10 } else { 9 }) {
-            0..3 => Damage::draw_wrong_byte(random),
-            3 | 4 => Damage::DeletedFile(random.bits() as u16),
-            5 => Damage::DeletedRecentSegment,
-            6 | 7 => Damage::WrongSnapshots(random.bits() as u32),
-            8 => Damage::ShortenedFile(random.bits() as u16),
+        match random.weighted(&[6, 2, 1, 2, 1, is_down.into()]) {
+            0 => Damage::draw_scrubbable(random),
+            1 => Damage::DeletedFile(random.bits() as u16),
+            2 => Damage::DeletedRecentSegment,
+            3 => Damage::WrongSnapshots(random.bits() as u32),
+            4 => Damage::ShortenedFile(random.bits() as u16),
             _ => Damage::DeletedLog,
         }
     }
 
     /// Draws damage that the scrubber finds.
-    pub fn draw_wrong_byte(random: &mut Random) -> Damage {
+    pub fn draw_scrubbable(random: &mut Random) -> Damage {
         let (choice, offset) = (random.bits() as u16, random.bits() as u32);
-        match random.below(5) {
+        match random.below(8) {
             0 | 1 => Damage::WrongByte(choice, offset),
             2 | 3 => Damage::WrongRecentByte(choice, offset),
+            4 | 5 => Damage::WrongEarlierByte(offset),
+            6 => Damage::ShortenedRecentSegment,
             _ => Damage::WrongSnapshots(offset),
         }
     }
@@ -79,6 +85,15 @@ impl Damage {
         matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot(_))
     }
 
+    /// Damages `disk`, in another way if it has no such file. Returns the same as [`apply`](Damage::apply).
+    pub fn apply_or_substitute(self, disk: &MemDisk, random: &mut Random) -> Vec<PathBuf> {
+        match self.apply(disk) {
+            changed if !changed.is_empty() => changed,
+            _ if self.is_harmless() => Damage::WrongSlot(random.chance(50)).apply(disk),
+            _ => Damage::WrongRecentByte(random.bits() as u16, random.bits() as u32).apply(disk),
+        }
+    }
+
     /// Damages `disk`. Returns the files that were changed or deleted, of which there may be none.
     pub fn apply(self, disk: &MemDisk) -> Vec<PathBuf> {
         if !has_adopted_epoch(disk) {
@@ -88,7 +103,8 @@ impl Damage {
             Damage::DeletedLog => return delete(disk, files(disk, "segment")),
             Damage::DeletedFile(file) => return delete(disk, Vec::from_iter(old_file(disk, file))),
             Damage::DeletedRecentSegment => return delete(disk, Vec::from_iter(recent_segment(disk))),
-            Damage::ShortenedFile(file) => return Vec::from_iter(old_file(disk, file).map(|path| shorten(disk, path))),
+            Damage::ShortenedFile(file) => return shorten(disk, old_file(disk, file), |len| len / 2),
+            Damage::ShortenedRecentSegment => return shorten(disk, recent_segment(disk), |len| len - BLOCK),
             Damage::WrongSnapshots(offset) => {
                 return files(disk, "snapshot")
                     .into_iter()
@@ -97,6 +113,7 @@ impl Damage {
             }
             Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| within(disk, path, offset)),
             Damage::WrongRecentByte(batch, offset) => recent_byte(disk, batch, offset),
+            Damage::WrongEarlierByte(offset) => recent_segment(disk).map(|path| within(disk, path, offset)),
             Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| within(disk, path, offset)),
             Damage::WrongSlot(is_second) => redundant_slot(disk, is_second),
         };
@@ -123,9 +140,11 @@ fn flip(disk: &MemDisk, (path, offset): (PathBuf, usize)) -> PathBuf {
     path
 }
 
-fn shorten(disk: &MemDisk, path: PathBuf) -> PathBuf {
-    disk.corrupt(&path, |bytes| bytes.truncate(bytes.len() / 2));
-    path
+fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usize) -> Vec<PathBuf> {
+    if let Some(path) = &path {
+        disk.corrupt(path, |bytes| bytes.truncate(new_len(bytes.len())));
+    }
+    Vec::from_iter(path)
 }
 
 fn delete(disk: &MemDisk, paths: Vec<PathBuf>) -> Vec<PathBuf> {

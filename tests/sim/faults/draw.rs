@@ -102,6 +102,12 @@ impl FaultPlan {
     pub fn draw_for_ensemble(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
         let mut plan = FaultPlan::draw(random, profile, shape);
         plan.faults.extend(aim_at_leader(random, profile, shape));
+        if matches!(profile, Profile::Partitions | Profile::Failovers | Profile::Chaos) && random.chance(20) {
+            plan.faults.extend(move_far_away(random, shape));
+        }
+        if profile == Profile::Disks && random.chance(15) {
+            plan.faults.extend(fill_disks(random, shape));
+        }
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
     }
@@ -180,6 +186,10 @@ fn aim_at_leader(random: &mut Random, profile: Profile, shape: &PlanLimits) -> V
     } else if random.chance(slow_percent) {
         faults.extend(leader::rejoin_early(random, shape));
     }
+    if profile == Profile::Members {
+        faults.extend(random.chance(50).then(|| leader::favour_learner(random, shape)).into_iter().flatten());
+    }
+    faults.extend(random.chance(25).then(|| leader::delay_learner(random, shape)));
     faults
 }
 
@@ -255,6 +265,20 @@ fn outage(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros) -
     let hit: Vec<NodeId> = (0..shape.servers).filter(|_| random.chance(50)).collect();
     let fault = |node| Fault::Crash { node, how: Crash::Power, when: CrashPoint::Now };
     hit.into_iter().map(|node| PlannedFault { begin, end, fault: fault(node) }).collect()
+}
+
+/// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its last writes.
+fn move_far_away(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+    let from = random.below(shape.servers);
+    let extra_us = (4 * MILLI) << random.below(4);
+    let planned = |to| PlannedFault { begin: 0, end: shape.span, fault: Fault::SlowLink { from, to, extra_us } };
+    (0..shape.servers).filter(|to| *to != from).map(planned).collect()
+}
+
+/// Plans that all disks are full for long, so that no other member can take over the writes.
+fn fill_disks(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+    let begin = shape.span / 8 + random.bits() % (shape.span / 4);
+    (0..shape.servers).map(|node| PlannedFault { begin, end: shape.span, fault: Fault::FullDisk { node } }).collect()
 }
 
 /// Plans a power failure for a server that may have restarted with unsynced data in the page cache.

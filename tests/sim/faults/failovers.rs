@@ -6,6 +6,7 @@
 
 use support::random::Random;
 
+use super::leader::LeaderFault;
 use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
 use crate::schedule::{MILLI, Micros};
 
@@ -40,14 +41,16 @@ fn round(
     let fails_at = begin + (end - begin) / 2;
     let mut plan = |begin, end, fault| faults.push(PlannedFault { begin, end, fault });
     let late = random.below(shape.servers);
-    if random.chance(60) && late != failing {
+    let has_slow_link = random.chance(60) && late != failing;
+    if has_slow_link {
         let extra_us = (50 + random.bits() % 200) * MILLI;
         plan(begin, fails_at, Fault::SlowLink { from: late, to: failing, extra_us });
         plan(begin, fails_at, Fault::SlowLink { from: failing, to: late, extra_us });
         for client in shape.servers..shape.nodes {
             plan(fails_at - random.bits() % extra_us, end, Fault::OneWay { from: 1 << client, to: 1 << late });
         }
-    } else {
+    }
+    if !has_slow_link || random.chance(40) {
         for node in (0..shape.servers).filter(|node| *node != late) {
             plan(begin, end, Fault::SlowDisk { node, times: 8 << random.below(5) });
         }
@@ -73,6 +76,12 @@ fn round(
         if random.chance(30) {
             plan(fails_at - MILLI, fails_at + random.bits() % LOSS_MAX, Fault::Stall { node, role: "replica" });
         }
+    }
+    // The next leader hands over while a member with a slow disk joins it.
+    if shape.servers > 3 && random.chance(30) {
+        plan(fails_at, end, Fault::SlowDisk { node: late, times: 512 });
+        let stops_at = fails_at + random.bits() % (end - fails_at);
+        plan(stops_at, end, Fault::OnLeader { servers: shape.servers, fault: LeaderFault::Stop });
     }
     let fault = match random.below(6) {
         // The leader cannot commit its proposals in time for a handover.

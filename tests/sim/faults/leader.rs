@@ -5,14 +5,19 @@
 use support::random::Random;
 
 use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
+use crate::disk::Calls;
 use crate::network::NodeId;
-use crate::schedule::{MILLI, Micros};
+use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The time for which a leader's packets are lost before it crashes: the minimum and the random spread. The others do not
 /// suspect it within that time.
 const MUTED: (Micros, Micros) = (30 * MILLI, 220 * MILLI);
 /// The longest time for which it then stays down.
 const DOWN_MAX: Micros = 700 * MILLI;
+/// The time after its return within which a fault may hit its truncation.
+const TRUNCATION_TIME: Micros = SECOND;
+/// A power failure hits a truncation within this many disk operations.
+const TRUNCATION_OPERATIONS: usize = 24;
 /// The duration of a stall that outlasts the shortest sessions, but not `syncLimit`: the minimum and the random spread.
 const STALL: (Micros, Micros) = (400 * MILLI, 550 * MILLI);
 
@@ -21,8 +26,18 @@ const STALL: (Micros, Micros) = (400 * MILLI, 550 * MILLI);
 pub enum LeaderFault {
     /// Its packets to the other servers are lost, except for those to one of them, if that is given.
     Muted(Option<NodeId>),
+    /// It is cut off from all other servers but this one.
+    Isolated(NodeId),
     /// It crashes.
     Crash(Crash),
+    /// It gets SIGTERM.
+    Stop,
+    /// It loses power this many disk operations into its next truncation.
+    CrashInTruncation(u64),
+    /// The first one of these calls fails in its next truncation.
+    FailingTruncation(Calls),
+    /// Its packets to this server take this much longer.
+    SlowLink(NodeId, Micros),
     /// Its disk is slower by this factor, so that its followers can commit without it.
     SlowDisk(u64),
     /// Its connections to this server are reset.
@@ -39,7 +54,16 @@ impl LeaderFault {
                 let spared = spared.map_or(0, |node| 1 << node) | 1 << leader;
                 Fault::OneWay { from: 1 << leader, to: ((1 << servers) - 1) & !spared }
             }
+            LeaderFault::Isolated(spared) => {
+                Fault::Partition { one: 1 << leader, other: ((1 << servers) - 1) & !(1 << leader | 1 << spared) }
+            }
             LeaderFault::Crash(how) => Fault::Crash { node: leader, how, when: CrashPoint::Now },
+            LeaderFault::CrashInTruncation(count) => {
+                Fault::Crash { node: leader, how: Crash::Power, when: CrashPoint::InTruncation(count) }
+            }
+            LeaderFault::FailingTruncation(calls) => Fault::FailingTruncation { node: leader, calls },
+            LeaderFault::SlowLink(to, extra_us) => Fault::SlowLink { from: leader, to, extra_us },
+            LeaderFault::Stop => Fault::Stop { node: leader },
             LeaderFault::Break(other) => Fault::Break { one: leader, other },
             LeaderFault::Stall(role) => Fault::Stall { node: leader, role },
             LeaderFault::SlowDisk(times) => Fault::SlowDisk { node: leader, times },
@@ -49,20 +73,53 @@ impl LeaderFault {
 
 /// Generates the faults with which a leader loses its last proposals.
 pub(super) fn lose_proposals(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+    let on_leader = |fault| Fault::OnLeader { servers: shape.servers, fault };
+    let mut faults = Vec::new();
+    let mut plan = |begin, end: Micros, fault| faults.push(PlannedFault { begin, end: end.min(shape.span), fault });
     let begin = shape.span / 8 + random.bits() % (shape.span * 3 / 4);
     let fails_at = begin + MUTED.0 + random.bits() % MUTED.1;
     let end = fails_at + 1 + random.bits() % DOWN_MAX;
     let spared = random.chance(25).then(|| random.below(shape.servers));
-    let mut faults = vec![(begin, end, LeaderFault::Muted(spared))];
+    plan(begin, end, on_leader(LeaderFault::Muted(spared)));
     if random.chance(70) {
-        faults.push((fails_at, end, LeaderFault::Crash(random.pick(&[Crash::Process, Crash::Power]))));
+        plan(fails_at, end, on_leader(LeaderFault::Crash(random.pick(&[Crash::Process, Crash::Power]))));
     }
-    let planned = |(begin, end, fault): (Micros, Micros, LeaderFault)| PlannedFault {
-        begin,
-        end: end.min(shape.span),
-        fault: Fault::OnLeader { servers: shape.servers, fault },
-    };
-    faults.into_iter().map(planned).filter(|planned| planned.begin < planned.end).collect()
+    if random.chance(30) {
+        let count = random.below(TRUNCATION_OPERATIONS) as u64;
+        plan(begin, end + TRUNCATION_TIME, on_leader(LeaderFault::CrashInTruncation(count)));
+    } else if random.chance(30) {
+        let other = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
+        let calls = random.pick(&[Calls::Removals, other]);
+        plan(begin, end + TRUNCATION_TIME, on_leader(LeaderFault::FailingTruncation(calls)));
+    }
+    faults.retain(|planned| planned.begin < planned.end);
+    faults
+}
+
+/// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the others.
+pub(super) fn favour_learner(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+    let on_leader = |fault| Fault::OnLeader { servers: shape.servers, fault };
+    let begin = shape.span / 8 + random.bits() % (shape.span / 4);
+    let muted_at = begin + shape.span / 8;
+    let fails_at = muted_at + MUTED.0 + random.bits() % MUTED.1;
+    let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(shape.span);
+    // Clients try to add this one just before a fault.
+    let favoured = shape.servers - 1;
+    let mut faults = vec![
+        PlannedFault { begin: muted_at, end, fault: on_leader(LeaderFault::Isolated(favoured)) },
+        PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
+    ];
+    for node in 0..shape.servers {
+        faults.push(PlannedFault { begin, end: muted_at, fault: Fault::SlowDisk { node, times: 512 } });
+    }
+    faults
+}
+
+/// Generates a slow link, on which a learner falls behind the commits.
+pub(super) fn delay_learner(random: &mut Random, shape: &PlanLimits) -> PlannedFault {
+    let begin = shape.span / 8 + random.bits() % (shape.span / 4);
+    let fault = LeaderFault::SlowLink(random.below(shape.servers), (50 + random.bits() % 150) * MILLI);
+    PlannedFault { begin, end: begin + shape.span / 2, fault: Fault::OnLeader { servers: shape.servers, fault } }
 }
 
 /// Generates the faults with which a follower falls behind, and catches up while the leader's disk is slow.

@@ -35,9 +35,10 @@ impl FaultPlan {
         felt.map(PlannedFault::felt_until).max().unwrap_or(0)
     }
 
-    /// Returns the servers whose files are damaged so that they may lose data.
-    pub fn damaged_disks(&self) -> NodeSet {
-        self.faults.iter().fold(0, |nodes, planned| match planned.fault {
+    /// Returns the servers whose files have been damaged by `now`, so that they may lose data.
+    pub fn damaged_disks(&self, now: Micros) -> NodeSet {
+        let begun = self.faults.iter().filter(|planned| planned.begin <= now);
+        begun.fold(0, |nodes, planned| match planned.fault {
             Fault::Damage { node, damage } if !damage.is_harmless() => nodes | 1 << node,
             _ => nodes,
         })
@@ -83,6 +84,7 @@ impl Fault {
             | Self::FailingSync { node, .. }
             | Self::FailingWrite { node, .. }
             | Self::FailingCall { node, .. }
+            | Self::FailingTruncation { node, .. }
             | Self::FullDisk { node } => contains(nodes, node),
             Self::StaleDns { node: one, target: other }
             | Self::SlowLink { from: one, to: other, .. }

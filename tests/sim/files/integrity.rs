@@ -80,5 +80,6 @@ pub(super) fn intact_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
 fn is_intact(segment: Segment<'_>) -> bool {
     let mut batches: Vec<_> = segment.batches().collect();
     batches.pop();
-    batches.into_iter().all(|batch| last_record(&segment.0[batch], 0).is_some())
+    segment.0.len() as u64 >= segment.planned_len()
+        && batches.into_iter().all(|batch| last_record(&segment.0[batch], 0).is_some())
 }

@@ -20,9 +20,18 @@ pub(super) enum Output<N: Node> {
     Close { conn: StreamId },
     Abort { conn: StreamId },
     Report(N::Report),
-    CriticalUpdate,
+    CriticalUpdate(Update),
     Note(String),
     Exit { why: String },
+}
+
+/// A disk update that must be crash-safe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Update {
+    /// The truncation of a log.
+    Truncation,
+    /// Any other.
+    Other,
 }
 
 /// A node's clocks, random number generator, disk and output queue.
@@ -39,6 +48,8 @@ pub struct Context<'a, N: Node> {
     pub(super) remedy: &'a mut Option<Remedy>,
     pub(super) wants_notes: bool,
     pub(super) is_quiet: bool,
+    /// When the planned faults begin, in order.
+    pub(super) fault_times: &'a [Micros],
     /// The number of connections dialed in this turn.
     pub(super) dialed: u64,
 }
@@ -144,8 +155,8 @@ impl<N: Node> Context<'_, N> {
     }
 
     /// Marks the start of a disk update that must be crash-safe. Aimed crashes target these updates.
-    pub fn begin_critical_update(&mut self) {
-        self.outputs.push(Output::CriticalUpdate);
+    pub fn begin_critical_update(&mut self, update: Update) {
+        self.outputs.push(Output::CriticalUpdate(update));
     }
 
     /// Returns whether notes are recorded in the trace.
@@ -156,6 +167,12 @@ impl<N: Node> Context<'_, N> {
     /// Returns whether all planned faults have ended. Only workloads may use this, to decide when to stop.
     pub fn is_quiet(&self) -> bool {
         self.is_quiet
+    }
+
+    /// Returns the time until the next planned fault begins. Only workloads may use this, to have requests in flight then.
+    pub fn time_to_next_fault(&self) -> Option<Micros> {
+        let next = self.fault_times.partition_point(|at| *at <= self.world_time);
+        self.fault_times.get(next).map(|at| at - self.world_time)
     }
 
     /// Adds a line to the trace. `line` is called only if notes are recorded.

@@ -5,7 +5,7 @@ use std::io;
 use storage::MemDisk;
 use storage::mem::Call;
 
-use super::{CheckerInput, Machine, Node, NodeId, World};
+use super::{CheckerInput, Machine, Node, NodeId, Update, World};
 use crate::faults::{Crash, CrashPoint, Fault, Remedy};
 use crate::schedule::SECOND;
 use crate::trace::Detail;
@@ -56,7 +56,7 @@ impl<N: Node> World<N> {
             }
             Fault::Stop { node } => self.tell_process(node, &fault, true),
             Fault::Damage { node, damage } => {
-                let files = self.machines[node].change_files(|disk| damage.apply(disk));
+                let files = self.machines[node].change_files(|disk| damage.apply_or_substitute(disk, &mut self.random));
                 self.trace.note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
                 self.tell_process(node, &fault, true);
             }
@@ -83,6 +83,7 @@ impl<N: Node> World<N> {
                 self.machines[node].disk.mem().fail(Call::Write, skip, 1, io::ErrorKind::Other);
             }
             Fault::FailingCall { node, calls } => self.machines[node].disk.set_failing(Some(calls)),
+            Fault::FailingTruncation { node, .. } => self.machines[node].in_truncation = Some(index),
             Fault::FullDisk { node } => {
                 self.machines[node].full += 1;
                 self.machines[node].disk.mem().set_free(Some(0));
@@ -127,7 +128,11 @@ impl<N: Node> World<N> {
             Fault::FailingSync { node, .. } | Fault::FailingWrite { node, .. } => {
                 self.machines[node].disk.mem().clear_faults()
             }
-            Fault::FailingCall { node, .. } => self.machines[node].disk.set_failing(None),
+            Fault::FailingCall { node, .. } | Fault::FailingTruncation { node, .. } => {
+                let slot = &mut self.machines[node];
+                slot.in_truncation.take_if(|fault| *fault == index);
+                slot.disk.set_failing(None);
+            }
             Fault::FullDisk { node } => {
                 let slot = &mut self.machines[node];
                 slot.full -= 1;
@@ -165,6 +170,23 @@ impl<N: Node> World<N> {
             CrashPoint::AtOperation(count) => slot.at_operation = Some((index, slot.disk.operations() + count)),
             CrashPoint::MidTurn(words) => slot.mid_turn = Some((index, words)),
             CrashPoint::Aimed(count) => slot.aimed = Some((index, count)),
+            CrashPoint::InTruncation(_) => slot.in_truncation = Some(index),
+        }
+    }
+
+    /// Arms the faults that wait for this update of a node's disk.
+    pub(super) fn on_critical_update(&mut self, node: NodeId, update: Update) {
+        let slot = &mut self.machines[node];
+        if let Some((fault, count)) = slot.aimed.take() {
+            slot.at_operation = Some((fault, slot.disk.operations() + count));
+        }
+        let Some(index) = slot.in_truncation.take_if(|_| update == Update::Truncation) else { return };
+        match self.plan.faults[index].fault {
+            Fault::Crash { when: CrashPoint::InTruncation(count), .. } => {
+                slot.at_operation = Some((index, slot.disk.operations() + count));
+            }
+            Fault::FailingTruncation { calls, .. } => slot.disk.set_failing(Some(calls)),
+            _ => unreachable!("no other fault waits for a truncation"),
         }
     }
 
@@ -189,6 +211,7 @@ impl<N: Node> World<N> {
         slot.at_operation = slot.at_operation.filter(|(fault, _)| *fault != index);
         slot.mid_turn = slot.mid_turn.filter(|(fault, _)| *fault != index);
         slot.aimed = slot.aimed.filter(|(fault, _)| *fault != index);
+        slot.in_truncation = slot.in_truncation.filter(|fault| *fault != index);
     }
 
     /// Crashes a process, and possibly its machine. Only its disk survives.

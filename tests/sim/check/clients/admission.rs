@@ -48,7 +48,7 @@ impl Admissions {
         self.opened.push((route, now));
     }
 
-    /// Forgets the handshakes, because a new ensemble has replaced the one that got them.
+    /// Forgets the handshakes, because the history of the ensemble that got them is gone.
     pub fn forget_handshakes(&mut self) {
         self.unanswered.clear();
         self.opened.clear();

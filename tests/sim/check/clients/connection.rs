@@ -8,6 +8,7 @@ use support::wire::code::UNIMPLEMENTED;
 
 use super::closures::Summary;
 use super::expiry::Contact;
+use super::overdue;
 use super::replies::Reply;
 use super::watcher::{Event, Watcher};
 use super::{Route, SessionRecord};
@@ -43,7 +44,8 @@ pub struct Connection {
     rights: Rights,
     /// The requests without a reply, oldest first. Auth packets are answered out of turn, and only counted.
     pending: VecDeque<Pending>,
-    pending_auths: usize,
+    sent_auths: usize,
+    answered_auths: usize,
     /// The zxid of the last reply, or else of the handshake.
     replied: Zxid,
     watcher: Watcher,
@@ -52,6 +54,8 @@ pub struct Connection {
     received_at: Micros,
     /// When the client sent something after which the server must close the connection.
     closing_since: Option<Micros>,
+    /// When the last write was sent that has been executed.
+    written_at: Micros,
     /// When the last reply arrived.
     replied_at: Micros,
     /// The length of the long paths that the client has asked to watch.
@@ -76,6 +80,8 @@ pub struct Pending {
     pub sent_at: Micros,
     /// Its place in the log of its session.
     index: usize,
+    /// The number of auth packets that the connection had sent before it.
+    auths: usize,
 }
 
 impl Connection {
@@ -90,11 +96,13 @@ impl Connection {
             watcher: Watcher::new(facts.history.last_upto(seen), rights.clone(), route.server.is_none()),
             rights,
             pending: VecDeque::new(),
-            pending_auths: 0,
+            sent_auths: 0,
+            answered_auths: 0,
             replied: seen,
             served: (facts.now, facts.now),
             received_at: facts.now,
             closing_since: None,
+            written_at: 0,
             replied_at: facts.now,
             requested_watch_bytes: 0,
             confirmed_watch_bytes: 0,
@@ -104,6 +112,11 @@ impl Connection {
     /// Returns its session.
     pub fn session(&self) -> Session {
         self.session
+    }
+
+    /// Returns whether a read-only server has granted it.
+    pub fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// Handles what `proxy` does for the connection.
@@ -121,7 +134,7 @@ impl Connection {
         let ProxyEvent::Moves(member) = event else { return Ok(()) };
         let Facts { now, rules, .. } = facts;
         let latest = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
-        let is_silent = self.pending.is_empty() && self.pending_auths == 0;
+        let is_silent = self.pending.is_empty() && self.answered_auths == self.sent_auths;
         let has_right_clocks = !rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
         // The handshake may have waited for a member that was not listening yet, or for a lost packet.
         let is_delayed = !rules.plan.is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
@@ -172,7 +185,7 @@ impl Connection {
             }
             Request::Auth(user) => {
                 self.rights.add(*user);
-                self.pending_auths += 1;
+                self.sent_auths += 1;
                 self.watcher.on_auth(self.rights.clone());
                 return Ok(None);
             }
@@ -198,6 +211,7 @@ impl Connection {
             committed: facts.history.last(),
             epoch: facts.roles.newest_epoch(),
             sent_at: facts.now,
+            auths: self.sent_auths,
         });
         Ok(closed)
     }
@@ -210,8 +224,8 @@ impl Connection {
         let (header, body): (ReplyHeader, _) = wire::split(frame).ok_or("results: a frame has no header")?;
         self.received_at = facts.now;
         match header.xid {
-            AUTH_XID if header.err == 0 && self.pending_auths > 0 => {
-                self.pending_auths -= 1;
+            AUTH_XID if header.err == 0 && self.answered_auths < self.sent_auths => {
+                self.answered_auths += 1;
                 self.replied_at = facts.now;
                 Ok(())
             }
@@ -269,6 +283,36 @@ impl Connection {
         Ok(())
     }
 
+    /// Returns when the last write was sent that has been executed.
+    pub fn written_at(&self) -> Micros {
+        self.written_at
+    }
+
+    /// Checks that it does not wait for a write, although its member has executed one that was sent at the time `overtaken_at`.
+    ///
+    /// # Errors
+    /// If it has waited for too long.
+    pub fn check_overtaken(&self, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
+        let Some(write) = self.pending.front().filter(|pending| pending.request.is_write()) else { return Ok(()) };
+        overdue::check_overtaken(self.route, write.sent_at.max(self.received_at), overtaken_at, facts)
+    }
+
+    /// Checks that its member does not keep it without a leader, or after its local session has timed out.
+    ///
+    /// # Errors
+    /// If it does.
+    pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
+        if !self.is_read_only {
+            overdue::check_leaderless(self.route, record.lifetime.granted_timeout(), facts)?;
+        }
+        let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
+        if record.lifetime.was_opened() || !overdue::is_unbroken(self.route, facts) {
+            return Ok(());
+        }
+        let checked = record.lifetime.check_overdue(healthy_since, facts);
+        checked.map_err(|problem| format!("expiry: the local session on c{} {problem}", self.route.conn.0))
+    }
+
     fn has_steady_server(&self, Facts { now, rules, roles, .. }: Facts<'_>) -> bool {
         let is_steady = |member| roles.steady_epoch(member, STEADY.start, now).is_some();
         self.route.server.is_some_and(is_steady) && rules.plan.is_undisturbed(self.nodes(), 0, now)
@@ -290,6 +334,9 @@ impl Connection {
         let results = decode_results(&pending.request, self.dialect, header.err, body);
         let results =
             results.ok_or_else(|| format!("dialect: with {:?}, the body cannot be {body:02x?}", self.dialect))?;
+        if self.answered_auths < pending.auths {
+            return Err("session order: an earlier auth packet has no reply".to_owned());
+        }
         if let Request::Unknown(_) = *pending.request {
             let is_refused = header.err == UNIMPLEMENTED && header.zxid == -1;
             return if is_refused { Ok(()) } else { Err("results: an unknown operation is not refused".to_owned()) };
@@ -328,9 +375,15 @@ impl Connection {
         if facts.rules.service.watch_bytes.is_some_and(|limit| self.confirmed_watch_bytes > limit * 3 / 2) {
             return Err(format!("watch limit: the connection watches paths of {} bytes", self.confirmed_watch_bytes));
         }
+        if *pending.request == Request::Close {
+            record.lifetime.on_closed();
+        }
         self.replied = zxid;
         self.replied_at = facts.now;
         self.served.1 = pending.sent_at;
+        if is_ordered {
+            self.written_at = pending.sent_at;
+        }
         record.requests.on_answered(pending.index, zxid, is_ordered);
         let server = self.route.server;
         record.lifetime.on_contact(Contact {

@@ -45,7 +45,7 @@ pub struct Lifetime {
     closing_at: Option<Micros>,
     /// The committed transaction that has closed it.
     ended: Option<Zxid>,
-    /// Whether it is local, and has been silent for so long that it must have expired.
+    /// Whether it is local, and was closed or has been silent for so long that it must have expired.
     has_lapsed: bool,
     /// Whether a proxy may renew it, which a move does.
     is_proxied: bool,
@@ -98,6 +98,11 @@ impl Lifetime {
         self.contacts.push(contact);
     }
 
+    /// Records that its client's close has been answered.
+    pub fn on_closed(&mut self) {
+        self.has_lapsed |= !self.was_opened();
+    }
+
     /// Records that the session may be closed at any time.
     pub fn allow_early_end(&mut self) {
         self.may_end_early = true;
@@ -141,7 +146,9 @@ impl Lifetime {
     /// If it should have expired.
     pub fn check_overdue(&self, healthy_since: Micros, facts: Facts<'_>) -> Result<(), String> {
         let Facts { now, rules, .. } = facts;
-        let silent_since = self.last_sent_at.max(healthy_since).max(self.opened_at.unwrap_or(0));
+        // A server that is still working through the client's requests keeps its session alive.
+        let answered_at = self.contacts.last().map_or(0, |contact| contact.answered_at);
+        let silent_since = self.last_sent_at.max(answered_at).max(healthy_since).max(self.opened_at.unwrap_or(0));
         // A proxy moves a session only within two thirds of a timeout after its client's last request.
         let (_, timeout) = self.timeouts_since(facts.roles.last_change(), |contact| contact.has_reached_leader);
         let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
@@ -179,8 +186,9 @@ impl Lifetime {
         // A local session ends without a transaction. Any other waits for one while the disk is full.
         let may_end_unlogged =
             facts.rules.service.has_local_sessions || facts.rules.may_fill_disk || !self.was_opened();
-        let last = self.contacts.iter().rfind(|contact| contact.answered_at <= at);
-        let is_silent = last.is_none_or(|last| {
+        // A frontend may answer a request while the replica expires the session.
+        let last = self.contacts.iter().rfind(|contact| contact.answered_at + PROCESSING_TIME <= at);
+        let is_silent = last.or(self.contacts.first()).is_none_or(|last| {
             at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.shortest_timeout()
         });
         self.may_end_early || is_closing || (may_end_unlogged && is_silent)
@@ -200,8 +208,11 @@ impl Lifetime {
         let earlier = || self.contacts.iter().rev().filter(|contact| contact.answered_at <= at);
         let known = earlier().find(|contact| is_known(contact, entry, facts));
         let known_at = known.map_or(0, |contact| contact.sent_at).max(term_began).max(self.opened_at.unwrap_or(0));
-        let old = earlier().find(|contact| contact.answered_at + UNREPORTED_MAX + self.longest_timeout() / 20 <= at);
-        let silent_since = known_at.max(old.map_or(0, |contact| contact.sent_at).saturating_sub(UNREPORTED_MAX));
+        // A member that has run for long after a contact has reported it, or has stopped serving.
+        let is_old = |contact: &&Contact| contact.answered_at + UNREPORTED_MAX + self.longest_timeout() / 20 <= at;
+        let old = earlier().filter(is_old).find(|contact| !follows_pause(contact, facts));
+        let reported = old.and_then(|old| earlier().find(|contact| contact.sent_at + UNREPORTED_MAX <= old.sent_at));
+        let silent_since = known_at.max(reported.map_or(0, |contact| contact.sent_at));
         let was_known = |contact: &Contact| contact.answered_at <= at && is_known(contact, entry, facts);
         let (timeout, _) = self.timeouts_since(term_began, was_known);
         if at + self.tolerance(facts) < silent_since + timeout {
@@ -261,6 +272,13 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
             && rules.plan.is_undisturbed_but(is_made_up_for, members, from, entry.proposal.at)
     };
     to <= entry.proposal.at && is_steady && (rules.plan.is_undisturbed(members, from, to) || is_only_stalled())
+}
+
+/// Returns whether the member that has answered a contact may have been paused shortly before.
+fn follows_pause(contact: &Contact, Facts { rules, .. }: Facts<'_>) -> bool {
+    let members = contact.server.map_or(rules.all_servers(), |member| 1 << member);
+    let is_other = |fault: &Fault| !matches!(fault, Fault::Pause { .. });
+    !rules.plan.is_undisturbed_but(is_other, members, contact.sent_at, contact.answered_at)
 }
 
 /// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the answer.

@@ -27,6 +27,8 @@ pub struct Attempt {
     pub sent_at: Micros,
     /// The last transaction that was committed at that time.
     committed: Zxid,
+    /// The latest epoch that had a leader at that time.
+    epoch: u32,
 }
 
 impl SessionRecord {
@@ -45,7 +47,7 @@ impl SessionRecord {
 impl Attempt {
     /// Records a handshake that is sent now.
     pub fn new(handshake: Handshake, facts: Facts<'_>) -> Attempt {
-        Attempt { handshake, sent_at: facts.now, committed: facts.history.last() }
+        Attempt { handshake, sent_at: facts.now, committed: facts.history.last(), epoch: facts.roles.newest_epoch() }
     }
 
     /// Checks the answer in `frame`. Returns the connection if it is served.
@@ -81,6 +83,10 @@ impl Attempt {
             self.check_resumed(record, session, is_password_right, facts).map_err(describe)?;
             if !record.lifetime.was_opened() && record.home != route.server {
                 return Err(describe("sessions: another server resumes a local session"));
+            }
+            let may_be_local = facts.rules.service.has_local_sessions || response.read_only == Some(true);
+            if !record.lifetime.was_opened() && !may_be_local {
+                return Err(describe("read-only: a session of that mode has outlived it"));
             }
         }
         record.password = response.password.and_then(|password| password.try_into().ok());
@@ -169,7 +175,17 @@ impl Attempt {
         if is_open(self.committed) && is_open(facts.history.last()) && !record.lifetime.may_have_expired(facts) {
             return Err("sessions: an open session is reported as expired");
         }
+        if route.server.is_some() && !may_be_read_only && !self.is_confirmed(facts) {
+            return Err("sessions: a session is reported as expired, but no quorum has confirmed the leader");
+        }
         Ok(())
+    }
+
+    /// Returns whether a quorum has confirmed a leader since the handshake, or a refusal does not depend on the leader.
+    fn is_confirmed(&self, Facts { rules, history, roles, .. }: Facts<'_>) -> bool {
+        let has_seen_lost_write = !history.is_committed(self.handshake.seen);
+        let confirming = roles.confirming_since(self.sent_at, self.epoch);
+        has_seen_lost_write || rules.is_dynamic || rules.members.has_quorum(confirming)
     }
 }
 

@@ -60,6 +60,8 @@ pub struct Workload {
     pub watch_percent: usize,
     /// The percentage of new znodes whose ACL is not the open one.
     pub acl_percent: usize,
+    /// The percentage of clients that overload their server.
+    pub eager_percent: usize,
     /// The percentage of clients that write large values.
     pub large_writer_percent: usize,
     /// Whether connections use ClickHouse Keeper's extensions.
@@ -112,6 +114,7 @@ impl Default for Workload {
             flat_paths: 8,
             watch_percent: 25,
             acl_percent: 0,
+            eager_percent: 15,
             large_writer_percent: 25,
             uses_extensions: false,
             control_percent: 0,
@@ -150,7 +153,11 @@ impl Workload {
             Profile::Failovers => {
                 workload.think_time_max = 25 * MILLI;
                 workload.timeout_min_ms = 3000;
-                workload.reconnect_percent = workload.reconnect_percent.clamp(random.below(2), 4);
+                // Only short connections have late writes with the same xids as new requests.
+                workload.reconnect_percent = match workload.focus {
+                    Focus::Sessions => random.pick(&[2, 25]),
+                    _ => workload.reconnect_percent.clamp(random.below(2), 4),
+                };
             }
             // The run is long, and a client must be patient enough to notice that it waits.
             Profile::Lasting => {
@@ -244,6 +251,11 @@ impl Roster {
         let sessions = self.0.borrow();
         if sessions.is_empty() { 1 } else { random.pick(&sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..]) }
     }
+}
+
+/// Returns the reconfig that makes the last server a voter.
+pub fn add_last_server(servers: usize) -> Request {
+    Request::Reconfig { joining: Some(line(servers - 1, "participant")), leaving: None }
 }
 
 /// Chooses a reconfig. The quorums of two lists can be disjoint only if the lists differ in several members.

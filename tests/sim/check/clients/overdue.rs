@@ -1,0 +1,148 @@
+//! Checks that a server neither ignores a handshake or a request, nor keeps a connection that it must close.
+//!
+//! A client gives such a connection up by itself, so no other check would notice. The checks apply only to direct connections on
+//! which no fault can hide a close.
+
+use std::collections::BTreeMap;
+
+use super::Route;
+use super::closures::CLOSE_TIME;
+use crate::check::roles::Role;
+use crate::check::{Facts, ms};
+use crate::faults::Fault;
+use crate::model::Session;
+use crate::network::NodeId;
+use crate::schedule::{MILLI, Micros, SECOND};
+use crate::stream::StreamId;
+
+/// The longest time for which a healthy ensemble may let a handshake wait, apart from the network's latency.
+const HANDSHAKE_WAIT_MAX: Micros = 700 * MILLI;
+/// The longest time for which a member may execute later writes before an earlier one, apart from the network's latency.
+const OVERTAKING_MAX: Micros = 200 * MILLI;
+/// The time in which a healthy ensemble closes the previous connection of a session, apart from the network's latency.
+const EVICTION_TIME: Micros = SECOND;
+/// A member without a leader keeps a connection for at most its session's timeout divided by this.
+const WAITS_PER_TIMEOUT: Micros = 4;
+
+/// The connections that a client has left for another one, without closing them.
+#[derive(Default)]
+pub struct Abandoned(BTreeMap<StreamId, AbandonedConnection>);
+
+struct AbandonedConnection {
+    route: Route,
+    session: Session,
+    /// When the client got the session on another connection.
+    replaced_at: Option<Micros>,
+}
+
+impl Abandoned {
+    /// Records that a client starts to resume the session of this connection.
+    pub fn add(&mut self, route: Route, session: Session) {
+        self.0.insert(route.conn, AbandonedConnection { route, session, replaced_at: None });
+    }
+
+    /// Records that a session is granted on a new connection.
+    pub fn on_granted(&mut self, session: Session, now: Micros) {
+        for connection in self.0.values_mut().filter(|connection| connection.session == session) {
+            connection.replaced_at.get_or_insert(now);
+        }
+    }
+
+    /// Records that a connection has ended for its client.
+    pub fn on_ended(&mut self, conn: StreamId) {
+        self.0.remove(&conn);
+    }
+
+    /// Forgets the connections of a client that has crashed.
+    pub fn on_crash(&mut self, client: NodeId) {
+        self.0.retain(|_, connection| connection.route.client != client);
+    }
+
+    /// Checks that a session has only one connection for long.
+    ///
+    /// # Errors
+    /// If an earlier one is still open.
+    pub fn check(&self, facts: Facts<'_>) -> Result<(), String> {
+        for AbandonedConnection { route, replaced_at, .. } in self.0.values() {
+            let Some(replaced_at) = *replaced_at else { continue };
+            if is_late_while_healthy(*route, replaced_at, EVICTION_TIME, facts) {
+                let conn = route.conn.0;
+                return Err(format!("eviction: c{conn} is open, although its session moved at {}", ms(replaced_at)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks a connection on which the client has sent nothing.
+///
+/// # Errors
+/// If the server should have closed it.
+pub fn check_silent(route: Route, facts: Facts<'_>) -> Result<(), String> {
+    // A server looks for such connections once in each timeout.
+    let patience = 2 * facts.rules.timing.handshake_timeout + CLOSE_TIME;
+    if is_late_while_healthy(route, route.dialed_at, patience, facts) {
+        return Err(format!("eviction: c{} has had no handshake since {}", route.conn.0, ms(route.dialed_at)));
+    }
+    Ok(())
+}
+
+/// Checks a connection whose handshake has no answer yet.
+///
+/// # Errors
+/// If the server should have answered it, or closed the connection.
+pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Result<(), String> {
+    if is_late_while_healthy(route, sent_at, HANDSHAKE_WAIT_MAX, facts) {
+        return Err(format!("progress: the handshake on c{} has waited since {}", route.conn.0, ms(sent_at)));
+    }
+    Ok(())
+}
+
+/// Checks a connection that has waited for the reply to a write or a handshake since the time `since`. Its member has executed a write of
+/// another connection that was sent at the time `overtaken_at`. That shows that it can, whatever the faults of other nodes are.
+///
+/// # Errors
+/// If it has lost the request.
+pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
+    let Facts { now, rules, roles, .. } = facts;
+    let Some(member) = route.server.filter(|_| !rules.may_fill_disk && !rules.is_overloaded) else { return Ok(()) };
+    let is_late = overtaken_at > since.max(roles.last_change_of(member)) + OVERTAKING_MAX + 6 * rules.latency_max;
+    let is_slow_disk = |fault: &Fault| matches!(fault, Fault::SlowDisk { .. });
+    if is_late && rules.plan.is_undisturbed_but(is_slow_disk, 1 << member | 1 << route.client, route.dialed_at, now) {
+        return Err(format!(
+            "progress: n{member} executes later writes, but c{} has waited since {}",
+            route.conn.0,
+            ms(since)
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that a member without a leader leaves a client the time to find another member.
+///
+/// # Errors
+/// If it keeps the connection of a session with this `timeout` for too long.
+pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Result<(), String> {
+    let Facts { now, rules, roles, .. } = facts;
+    let Some(member) = route.server.filter(|_| is_unbroken(route, facts)) else { return Ok(()) };
+    let idle = roles.of(member).iter().rev().take_while(|(_, role)| *role == Role::Idle);
+    let Some(&(idle_since, _)) = idle.last() else { return Ok(()) };
+    // A clock can be slow by a tenth.
+    let patience = timeout / WAITS_PER_TIMEOUT * 9 / 8 + CLOSE_TIME + 4 * rules.latency_max;
+    if now > idle_since.max(route.dialed_at) + patience {
+        let conn = route.conn.0;
+        return Err(format!("eviction: n{member} keeps c{conn}, but has had no leader since {}", ms(idle_since)));
+    }
+    Ok(())
+}
+
+/// Returns whether a connection is direct, and has felt no fault.
+pub fn is_unbroken(route: Route, Facts { now, rules, .. }: Facts<'_>) -> bool {
+    route.server.is_some_and(|member| rules.plan.is_undisturbed(1 << member | 1 << route.client, route.dialed_at, now))
+}
+
+/// Returns whether the ensemble has been healthy for longer than `patience` after the time `since`.
+fn is_late_while_healthy(route: Route, since: Micros, patience: Micros, facts: Facts<'_>) -> bool {
+    let is_late = |healthy_since: Micros| facts.now > since.max(healthy_since) + patience + 6 * facts.rules.latency_max;
+    facts.healthy_since().is_some_and(is_late) && is_unbroken(route, facts)
+}
