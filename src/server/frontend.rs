@@ -254,7 +254,7 @@ impl Frontend {
     }
 
     /// Keeps the sessions of paused connections alive. While memory is short, closes stalled connections that use much
-    /// of it. Also applies limits that have changed, and closes all connections if the replica is stalled.
+    /// of it. Also applies limits that have changed, and closes connections if the replica is stalled.
     pub fn check_connections(&mut self, now: Now) {
         if let Some(limits) = self.context.shared.client_limits.get() {
             self.budget.set_limit(limits.connection_bytes, self.context.count);

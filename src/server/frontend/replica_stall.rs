@@ -1,4 +1,4 @@
-//! Closes a frontend's connections when the replica, on another executor, has been stalled for `syncLimit`.
+//! Closes a frontend's connections when the replica, on another executor, has been stalled for too long.
 //!
 //! Only the replica reports sessions to the leader, and only it can notice that the leader is gone. The frontend would go on
 //! answering pings and reads, so a client would keep a lock that the leader has released.
@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 
 use status::roles::Mode;
 
+use super::connection::Phase;
 use super::connection::budget::CHECK_INTERVAL;
 use super::connection::table::ConnTable;
-use super::connection::{Conn, Phase};
 use super::context::Context;
 
 /// How long the replica has not run its timers.
@@ -23,7 +23,7 @@ pub struct ReplicaStall {
 }
 
 impl ReplicaStall {
-    /// Closes the connections with a session if the stall is too long. Call it once in each [`CHECK_INTERVAL`].
+    /// Closes the connections whose sessions the stall puts at risk. Call it once in each [`CHECK_INTERVAL`].
     pub fn check(&mut self, conns: &mut ConnTable, context: &Context) {
         let Some(membership) = &context.settings.config.membership else { return };
         let ticks = context.shared.replica_ticks.load(Ordering::Relaxed);
@@ -32,16 +32,22 @@ impl ReplicaStall {
             return;
         }
         self.stalled_ms += CHECK_INTERVAL.as_millis() as u64;
-        if self.stalled_ms < membership.sync_limit_ms || context.mode == Mode::ReadOnly {
+        // A read-only member has no leader that could expire a session.
+        if self.stalled_ms < u64::from(membership.suspect_after_ms) || context.mode == Mode::ReadOnly {
             return;
         }
-        let mut serving = conns.iter_mut().filter(|conn| conn.phase == Phase::Serving).peekable();
-        if serving.peek().is_some() {
-            tracing::warn!(
-                stalled_ms = self.stalled_ms,
-                "the replica is stalled for too long: closing client connections"
-            );
+        let mut closed = 0;
+        for conn in conns.iter_mut().filter(|conn| matches!(conn.phase, Phase::Establishing | Phase::Serving)) {
+            // A stalled leader expires no session. A learner's last report may be a third of a timeout old.
+            let may_expire =
+                context.mode != Mode::Leader && self.stalled_ms >= u64::from(conn.timeout_ms.unsigned_abs()) / 2;
+            if may_expire || self.stalled_ms >= membership.sync_limit_ms {
+                conn.close();
+                closed += 1;
+            }
         }
-        serving.for_each(Conn::close);
+        if closed > 0 {
+            tracing::warn!(stalled_ms = self.stalled_ms, closed, "the replica is stalled: closing client connections");
+        }
     }
 }

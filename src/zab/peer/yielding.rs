@@ -6,7 +6,7 @@
 //!
 //! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
 //!
-//! Invariant: a yield after a failed term always ends. No yield ever helps a shorter history or a quorum of empty members to win.
+//! Invariant: a yield after a failed term always ends. No yield helps a shorter history to win, or empty members that this member hears.
 
 use alloc::collections::btree_map::{BTreeMap, Entry};
 
@@ -172,7 +172,8 @@ impl Peer {
         self.may_yield_among(|_| true)
     }
 
-    /// Returns the same, but trusts that a voter is still empty only if it `is_heard`. One that gets data does not report that.
+    /// Returns whether this member may yield, if only an empty voter that `is_heard` prevents that. A voter that gets data does not
+    /// report that, so a silent one may no longer be empty.
     pub(super) fn may_yield_among(&self, is_heard: impl Fn(Sid) -> bool) -> bool {
         let is_present = |sid: Sid| sid != self.me && self.election.is_reachable(sid);
         let is_empty = |sid: Sid| self.founding.is_known_empty(sid);

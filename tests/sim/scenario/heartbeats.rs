@@ -1,6 +1,7 @@
 //! A member keeps its role while one of its executors is stalled, but not for longer than `syncLimit`.
 
 use support::client::Handshake;
+use support::wire::opcode;
 
 use super::ensemble::{SYNC_LIMIT, Settings, SimEnsemble};
 use super::{SEEDS, for_seeds};
@@ -53,12 +54,15 @@ fn a_member_whose_replica_is_stalled_closes_its_connections() {
         let settings = Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() };
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let [_, follower, _] = ensemble.roles();
-        let mut session = ensemble.session(follower);
+        let mut long = ensemble.session(follower);
+        let mut short = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
         ensemble.stall(follower, "replica");
-        ensemble.run_for(SYNC_LIMIT - SECOND);
-        assert!(session.exists("/", false).is_ok());
-        ensemble.run_for(2 * SECOND);
-        assert!(session.connection().closes());
+        ensemble.run_for(2500 * MILLI);
+        assert!(short.try_call(opcode::PING, &[]).is_err(), "the leader may soon expire this session");
+        ensemble.run_for(SYNC_LIMIT - 3 * SECOND);
+        assert!(long.exists("/", false).is_ok());
+        ensemble.run_for(SECOND);
+        assert!(long.connection().closes());
     });
 }
 

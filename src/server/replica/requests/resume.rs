@@ -236,7 +236,7 @@ impl Requests<'_> {
         let has_resumed = match self.db.tree().borrow().last_resume(session) {
             None => false,
             Some(LastResume::Fenced(zxid)) => zxid > seen,
-            // A learner that has vouched for the earlier epochs did not know of this one.
+            // The counter is 0 if a learner has vouched for the earlier epochs. It did not know of this resume.
             Some(LastResume::Unfenced(zxid)) => zxid > seen || seen.counter() == 0,
         };
         has_resumed || self.fences().is_some_and(|fences| fences.has_resumed(session, seen))
