@@ -100,6 +100,11 @@ impl Checks {
         &self.roles
     }
 
+    /// Returns the last transaction on a member's disk.
+    pub fn last_stored(&self, member: NodeId) -> Zxid {
+        self.quorums.stored(member).last
+    }
+
     /// Returns whether a server has yet to repair its files.
     pub fn awaits_repair(&self) -> bool {
         self.chores.has_repair()

@@ -5,6 +5,8 @@
 //! Invariant: every fault has ended by `quiet_from`, so any later failure is a bug in the code under test. The plan
 //! does not depend on the run, so one fault can be removed without changing the others (`FaultPlan::without`).
 //!
+//! A few faults are not planned, because they follow an event: a process breaks a connection, or is killed after it has healed.
+//!
 //! Membership changes are not faults. Clients request them like any other operation.
 
 pub mod damage;

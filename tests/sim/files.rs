@@ -90,7 +90,7 @@ impl FileReader {
                 let mut slots: Vec<_> = read_slots(bytes).collect();
                 slots.sort_by_key(|(number, _)| *number);
                 epochs = slots.last().map_or(Epochs::default(), |(_, epochs)| *epochs);
-                fallback = slots.first().map_or(Epochs::default(), |(_, epochs)| *epochs);
+                fallback = slots.iter().rev().nth(1).map_or(Epochs::default(), |(_, epochs)| *epochs);
             }
             "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
             name => broken_snapshot = broken_snapshot.or(self.verify_once(name, bytes)),

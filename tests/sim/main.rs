@@ -2,15 +2,15 @@
 //!
 //! A run is identified by its protocol, profile, seed and source commit: the same four always give the same fingerprint.
 
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
-
 use std::cmp::Reverse;
 use std::fmt::Debug;
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, ValueEnum};
 use client::injected_bug::InjectedClientBug;
+use output::{errln, outln};
 use probe::Probe;
 use sim::ensemble::ServerBug;
 use sim::ensemble::disaster::DisasterTrial;
@@ -63,8 +63,8 @@ struct Options {
     #[arg(long)]
     probes: bool,
     /// The number of seeds that run in parallel
-    #[arg(long, default_value_t = 2)]
-    jobs: usize,
+    #[arg(long, default_value = "2")]
+    jobs: NonZeroUsize,
     /// The detail of the trace: none, notes or messages
     #[arg(long = "story", default_value = "notes", value_parser = |name: &str| choose(name, DETAILS))]
     detail: Detail,
@@ -121,8 +121,11 @@ fn main() -> ExitCode {
     if prints_probes {
         print_probes();
     }
+    if output::stdout::is_output_lost() {
+        return ExitCode::FAILURE;
+    }
     result.unwrap_or_else(|problem| {
-        eprintln!("error: {problem}");
+        errln!("error: {problem}");
         ExitCode::from(2)
     })
 }
@@ -131,7 +134,7 @@ fn print_probes() {
     let mut probes = Probe::ALL.to_vec();
     probes.sort_by_key(|probe| Reverse(probe.count()));
     for probe in probes {
-        println!("{:>10} {probe:?}", probe.count());
+        outln!("{:>10} {probe:?}", probe.count());
     }
 }
 
@@ -163,9 +166,9 @@ impl Options {
                 seed += seeds.unwrap_or(1);
             }
         }
-        println!("the seeds from {} to {} have run", self.seed, seed - 1);
+        outln!("the seeds from {} to {} have run", self.seed, seed - 1);
         for probe in Probe::ALL.iter().filter(|probe| probe.count() == 0) {
-            println!("FAILED, no seed has reached the probe {probe:?}");
+            outln!("FAILED, no seed has reached the probe {probe:?}");
             has_passed = false;
         }
         Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -207,28 +210,28 @@ impl Options {
     /// Runs one seed and prints its trace.
     fn play_one(&self, trial: &impl Trial) -> ExitCode {
         let (seed, plan) = (self.seed, trial.plan(self.seed));
-        println!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
+        outln!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
         let outcome = play(trial, seed, plan, self.detail);
-        println!("{}", outcome.trace);
+        outln!("{}", outcome.trace);
         let verdict = outcome.result.as_ref().map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
         let (events, fingerprint) = (outcome.trace.events(), outcome.trace.fingerprint());
-        println!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
+        outln!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
         if outcome.result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     /// Runs a range of seeds and reports the failures.
     fn play_range(&self, trial: &impl Trial, seeds: u64) -> ExitCode {
         let begun = Instant::now();
-        let range = Range { first: self.seed, seeds, jobs: self.jobs, keeps_going: self.keep_going };
+        let range = Range { first: self.seed, seeds, jobs: self.jobs.get(), keeps_going: self.keep_going };
         let Summary { played, events, fingerprint, failures } = run_seeds(trial, &range);
         let seconds = begun.elapsed().as_secs_f64();
         let (options, rate) = (self.to_arguments(), played as f64 / seconds);
-        println!(
+        outln!(
             "{options}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
         );
         for (seed, message) in &failures {
             if self.keep_going {
-                println!("FAILED, {options} --seed {seed}: {message}");
+                outln!("FAILED, {options} --seed {seed}: {message}");
             } else {
                 self.report(&shrink(trial, *seed));
             }
@@ -239,11 +242,11 @@ impl Options {
     fn report(&self, failure: &Failure) {
         let Failure { seed, message, plan, dropped, trace } = failure;
         if self.detail > Detail::Nothing {
-            trace.tail(TAIL_LINES).for_each(|line| println!("{line}"));
+            trace.tail(TAIL_LINES).for_each(|line| outln!("{line}"));
         }
-        println!("\nFAILED: {message}");
-        println!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
-        println!("for the full trace, run: sim {} --seed {seed} --story messages", self.to_arguments());
+        outln!("\nFAILED: {message}");
+        outln!("reproduced with {} faults ({dropped} others were not needed):\n{plan}", plan.faults.len());
+        outln!("for the full trace, run: sim {} --seed {seed} --story messages", self.to_arguments());
     }
 
     /// Returns the arguments that select the runs, apart from their seeds.

@@ -49,7 +49,7 @@ pub struct Clients {
     admissions: Admissions,
     abandoned: Abandoned,
     /// For each server, when the last write was sent that it has executed.
-    written_at: BTreeMap<NodeId, Micros>,
+    write_sent_at: BTreeMap<NodeId, Micros>,
     /// The connections that had a session, and have ended.
     ended: Vec<Summary>,
 }
@@ -208,16 +208,17 @@ impl Clients {
     /// If one is.
     pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
         for stream in self.streams.values() {
-            let written_at = stream.route.server.and_then(|server| self.written_at.get(&server).copied()).unwrap_or(0);
+            let write_sent_at =
+                stream.route.server.and_then(|server| self.write_sent_at.get(&server).copied()).unwrap_or(0);
             match &stream.phase {
                 Phase::Dialing => overdue::check_silent(stream.route, facts)?,
                 Phase::Handshake(attempt) => {
                     overdue::check_handshake(stream.route, attempt.sent_at, facts)?;
-                    overdue::check_overtaken(stream.route, attempt.sent_at, written_at, facts)?;
+                    overdue::check_overtaken(stream.route, attempt.sent_at, write_sent_at, facts)?;
                 }
                 Phase::Served(connection) => {
                     connection.check_progress(facts)?;
-                    connection.check_overtaken(written_at, facts)?;
+                    connection.check_overtaken(write_sent_at, facts)?;
                     connection.check_eviction(&self.sessions[&connection.session()], facts)?;
                 }
                 Phase::Refused => {}
@@ -308,8 +309,8 @@ impl Clients {
                 let record = self.sessions.get_mut(&connection.session()).expect("the session was granted");
                 connection.on_frame(frame, record, facts)?;
                 if let Some(server) = stream.route.server {
-                    let written_at = self.written_at.entry(server).or_default();
-                    *written_at = connection.written_at().max(*written_at);
+                    let write_sent_at = self.write_sent_at.entry(server).or_default();
+                    *write_sent_at = connection.write_sent_at().max(*write_sent_at);
                 }
                 Ok(())
             }

@@ -81,7 +81,7 @@ impl Chores {
         }
         self.healed |= 1 << member;
         if needs_repair {
-            Err(format!("scrubbing: n{member} has not healed the damage, but logs that"))
+            Err(format!("scrubbing: n{member} logs that it has healed, but a restart still needs a damaged file"))
         } else {
             Ok(())
         }

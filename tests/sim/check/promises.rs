@@ -150,8 +150,9 @@ impl Promises {
             return Err(format!("promises: n{member} accepts epoch {epoch} after promising epoch {}", own.promised));
         }
         let durable = own.disk.durable;
-        // A member asks for a snapshot with the start of the next epoch.
-        let claims_more = (last as i64) > durable.last as i64 && last != Zxid::from(epoch + 1) << 32;
+        let abstains = (last as i64).is_negative();
+        let asks_for_snapshot = last == Zxid::from(epoch + 1) << 32;
+        let claims_more = last > durable.last && !abstains && !asks_for_snapshot;
         if durable.epochs.accepted < epoch || claims_more {
             return Err(format!(
                 "durability: n{member} promises epoch {epoch} at {last:#x}, but its disk has {durable:x?}"

@@ -1,15 +1,20 @@
-//! Feeds the checks of replication with small histories that break one rule each.
+//! Feeds the checks with small histories that break one rule each.
 
 use std::rc::Rc;
 
 use super::Checks;
 use super::event::{Adoption, Change, CheckEvent, Position, Promise, Txn};
 use super::members::MemberList;
-use super::rules::Rules;
+use super::rules::{Rules, Timing};
+use crate::faults::damage::Damage;
+use crate::faults::{Fault, FaultPlan, PlannedFault};
 use crate::files::{Epochs, OnDisk, Stored};
 use crate::model::Zxid;
 use crate::model::state::Stamp;
 use crate::network::NodeId;
+use crate::schedule::SECOND;
+use crate::stream::StreamId;
+use crate::world::Traffic;
 
 /// The first transaction of the first epoch.
 const FIRST: Zxid = 1 << 32 | 1;
@@ -21,7 +26,7 @@ fn members(ids: &[usize]) -> Rc<MemberList> {
 
 fn on_disk(accepted: u32, current: u32, last: Zxid) -> CheckEvent {
     let stored = Stored { epochs: Epochs { accepted, current, generation: 0 }, last };
-    CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, ..OnDisk::default() })
+    CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, fallback: stored.epochs, ..OnDisk::default() })
 }
 
 fn promise(epoch: u32, leader: NodeId) -> CheckEvent {
@@ -79,6 +84,39 @@ fn a_learner_sends_only_what_its_disk_has() {
     assert_eq!(failed_check([(1, promise(2, 0))]).unwrap(), "durability");
     assert_eq!(failed_check([(1, CheckEvent::Acknowledged(FIRST))]).unwrap(), "durability");
     assert_eq!(failed_check([(1, CheckEvent::Votes { last: FIRST })]).unwrap(), "durability");
+}
+
+#[test]
+fn a_promise_needs_both_slots_of_the_register() {
+    let stored = Stored { epochs: Epochs { accepted: 2, current: 1, generation: 0 }, last: 0 };
+    let fallback = Epochs { accepted: 1, ..stored.epochs };
+    let one_slot = CheckEvent::OnDisk(OnDisk { durable: stored, registered: stored, fallback, ..OnDisk::default() });
+    assert_eq!(failed_check([(1, on_disk(2, 1, 0)), (1, promise(2, 2))]), None);
+    assert_eq!(failed_check([(1, one_slot), (1, promise(2, 2))]).unwrap(), "durability");
+}
+
+#[test]
+fn a_member_that_has_healed_needs_no_damaged_file() {
+    let check = |events: Vec<CheckEvent>| {
+        let fault = Fault::Damage { node: 0, damage: Damage::WrongByte(0, 0) };
+        let plan = FaultPlan { faults: vec![PlannedFault { begin: 0, end: 1, fault }], quiet_from: 1 };
+        let mut checks = Checks::new(Rules { servers: 3, plan, ..Rules::default() });
+        events.into_iter().try_for_each(|event| checks.on_event(0, 0, event))
+    };
+    assert!(check(vec![CheckEvent::FoundDamage, CheckEvent::Healed { needs_repair: false }]).is_ok());
+    assert!(check(vec![CheckEvent::Healed { needs_repair: true }]).is_err());
+    assert!(check(vec![CheckEvent::Healed { needs_repair: false }, CheckEvent::FoundDamage]).is_err());
+}
+
+#[test]
+fn a_connection_without_a_handshake_must_be_closed() {
+    let timing = Timing { handshake_timeout: SECOND, sync_limit: SECOND, ..Timing::default() };
+    let rules = Rules { servers: 1, members: members(&[1]), is_standalone: true, timing, ..Rules::default() };
+    let mut checks = Checks::new(rules);
+    checks.on_event(0, 0, CheckEvent::Serving { position: Position::default(), epoch: 0, leads: true }).unwrap();
+    checks.on_traffic(0, 1, StreamId(0), Traffic::Dialed(0)).unwrap();
+    assert_eq!(checks.on_event(2 * SECOND, 0, CheckEvent::Dialed), Ok(()));
+    assert!(checks.on_event(3 * SECOND, 0, CheckEvent::Dialed).unwrap_err().starts_with("eviction"));
 }
 
 #[test]

@@ -68,8 +68,9 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         match world.run(self, BOUND) {
             Ok(()) if self.has_wipes => {}
             Ok(()) => self.check_end(world)?,
-            Err(failure) if failure.starts_with("liveness") && (self.needs_repair(world) || self.needs_edit(world)) => {
-            }
+            Err(failure)
+                if failure.starts_with("liveness")
+                    && (self.lacks_intact_quorum(world) || self.needs_operator(world)) => {}
             Err(failure) => return Err(failure),
         }
         self.checks.finish(world.now())
@@ -94,7 +95,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
 
     /// Returns whether the intact members with data are no quorum, because one is damaged, or because the first term after
     /// `recover` has failed. The ensemble must then wait, as a member that has never joined looks like one whose disk was wiped.
-    fn needs_repair(&self, world: &mut World<Process>) -> bool {
+    fn lacks_intact_quorum(&self, world: &mut World<Process>) -> bool {
         let members = convert::members(&world.setup_mut().config);
         let is_damaged = |node: &NodeId| world.node(*node).and_then(Process::server).is_some_and(Server::is_damaged);
         let (damaged, mut intact): (Vec<_>, Vec<_>) = (0..self.servers).partition(is_damaged);
@@ -104,12 +105,14 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             && !members.has_quorum(intact.iter().fold(0, |set, node| set | 1 << node))
     }
 
-    /// Returns whether a removed server was added again too early. Otherwise, whether the clients have finished, and each server
+    /// Returns whether there is no leader, and a removed server was added again too early or a reconfig was interrupted. Otherwise, whether the clients have finished, and each server
     /// that does not serve may have missed a change of ports.
-    fn needs_edit(&self, world: &mut World<Process>) -> bool {
+    fn needs_operator(&self, world: &mut World<Process>) -> bool {
         let Some(operator) = &world.setup_mut().operator else { return false };
         let operator = operator.borrow();
-        if operator.has_edited_too_early() {
+        let has_leader = (0..self.servers).any(|node| self.checks.roles().current(node).leads());
+        let last_stored = |node| self.checks.last_stored(node);
+        if !has_leader && (operator.has_edited_too_early() || operator.has_joiner_ahead(last_stored)) {
             return true;
         }
         let mut idle = (0..self.servers).filter(|node| self.checks.roles().current(*node).epoch().is_none()).peekable();

@@ -45,8 +45,8 @@ const TURNS_TO_LEAVE: u32 = 30;
 
 /// If sliced work is slow: the longest delay of a turn while the server writes a snapshot or synchronizes a learner.
 const COPY_DELAY_MAX: usize = 2000;
-/// Likewise while a learner joins its next leader, and its clients wait.
-const REJOIN_DELAY_MAX: usize = 15_000;
+/// If sliced work is slow: the longest delay of a learner that joins its next leader while its clients wait.
+const REJOIN_DELAY_MAX: usize = 80_000;
 
 /// The monitor of one server process.
 pub struct ServerMonitor {
@@ -83,6 +83,8 @@ struct State {
     is_suspended: bool,
     /// The last epoch that the member has asked its log to adopt.
     epoch: u32,
+    /// The one that it had stored after its last turn.
+    stored_epoch: u32,
     /// The last epoch that this process led, and the last zxid that it proposed.
     led: Option<(u32, Zxid)>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
@@ -242,10 +244,8 @@ impl ServerMonitor {
         if self.has_slow_work && is_copying(replica) {
             self.machine.delay_step(self.machine.random_below(COPY_DELAY_MAX) as Micros);
         }
-        if self.rejoins_slowly && state.is_suspended && state.caught_up_to.is_some() {
-            self.machine.delay_step(self.machine.random_below(REJOIN_DELAY_MAX) as Micros);
-        }
         let Some(member) = replica.member() else { return };
+        self.delay_rejoin(&mut state, member);
         state.check_leaves(member);
         let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
         assert!(!takes_part || !state.is_tree_discarded, "a member votes or keeps clients without a tree");
@@ -265,6 +265,15 @@ impl ServerMonitor {
                 replica.reload_corrupt_tree(Now::read());
             }
             _ => {}
+        }
+    }
+
+    /// Delays a learner with waiting clients once it has adopted the next epoch, so that its leader's next packets arrive together.
+    fn delay_rejoin(&self, state: &mut State, member: &Member) {
+        let epoch = member.peer().epochs().current.to_u32();
+        let is_new = std::mem::replace(&mut state.stored_epoch, epoch) != epoch;
+        if is_new && state.is_suspended && self.rejoins_slowly {
+            self.machine.delay_step(self.machine.random_below(REJOIN_DELAY_MAX) as Micros);
         }
     }
 

@@ -210,6 +210,13 @@ impl Operator {
         })
     }
 
+    /// Returns whether a voter that only an uncommitted reconfig adds has a longer log than all others.
+    pub fn has_joiner_ahead(&self, last_stored: impl Fn(NodeId) -> u64) -> bool {
+        let longest_log =
+            |config: &EnsembleConfig| config.voters().iter().map(|sid| last_stored(sid.to_u64() as usize - 1)).max();
+        self.proposed.iter().any(|proposed| longest_log(proposed) > longest_log(&self.current))
+    }
+
     /// Records that a server has saved a configuration in its file.
     pub fn on_saved(&mut self, node: NodeId, list: &EnsembleConfig) {
         self.files.insert(node, Arc::new(list.clone()));

@@ -30,6 +30,10 @@ const SPAN_OF_WIPES: (Micros, Micros) = (8 * SECOND, 6 * SECOND);
 /// The duration of the fault phase for each member, when the members fail in turn.
 const SPAN_PER_MEMBER: Micros = 5 * SECOND;
 
+/// The percentage of runs in which the clients go on after the last fault, and for how long. Most limits on time apply only then.
+const CALM_END_PERCENT: usize = 25;
+const CALM_END: Micros = 3500 * MILLI;
+
 /// The percentage of single servers that are standalone, and not an ensemble of one.
 const STANDALONE_PERCENT: usize = 65;
 
@@ -169,6 +173,11 @@ impl EnsembleTrial {
         }
         if is_rough && random.chance(10) {
             wipe(random, &mut plan, draw);
+        }
+        let has_fixed_end =
+            matches!(self.profile, Profile::Calm | Profile::Wipes | Profile::Rolling | Profile::Lasting);
+        if !has_fixed_end && random.chance(CALM_END_PERCENT) {
+            plan.quiet_from += CALM_END;
         }
         plan
     }

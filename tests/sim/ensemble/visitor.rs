@@ -94,7 +94,10 @@ impl Visitor {
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Timer { .. } => self.visit_next(context),
-            Event::Opened { .. } if context.random().chance(SILENT_PERCENT) => {}
+            // Only the server ends such a visit.
+            Event::Opened { conn } if context.random().chance(SILENT_PERCENT) => {
+                self.visits.retain(|link| link.conn != conn);
+            }
             Event::Opened { conn } => context.send(conn, self.dialed[&conn].1.encode()),
             Event::Bytes { conn, bytes } => self.on_bytes(conn, &bytes, context),
             Event::Closed { conn, .. } => self.visits.retain(|link| link.conn != conn),

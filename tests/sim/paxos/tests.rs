@@ -34,16 +34,16 @@ const RARE: [Bug; 1] = [Bug::ForgetRound];
 
 /// Each bug, a seed of the `crashes` profile that found it before, and the number of seeds within which it must be found.
 const FOUND_WITHIN: [(Bug, u64, u64); 10] = [
-    (Bug::AckBeforeDisk, 1_860, 3_000),
-    (Bug::ForgetPromise, 1_863, 10_000),
+    (Bug::AckBeforeDisk, 134, 3_000),
+    (Bug::ForgetPromise, 3_878, 10_000),
     (Bug::ForgetAccepted, 22, 100),
-    (Bug::MinorityQuorum, 24, 100),
-    (Bug::IgnoreAcceptedValue, 2, 50),
-    (Bug::LowestAccepted, 59, 1_000),
-    (Bug::AcceptBelowPromise, 1, 200),
-    (Bug::PromiseBelow, 364, 500),
-    (Bug::CountAnyBallot, 10_761, 20_000),
-    (Bug::ReuseBallot, 1_871, 3_000),
+    (Bug::MinorityQuorum, 33, 100),
+    (Bug::IgnoreAcceptedValue, 4, 50),
+    (Bug::LowestAccepted, 115, 1_000),
+    (Bug::AcceptBelowPromise, 8, 200),
+    (Bug::PromiseBelow, 62, 500),
+    (Bug::CountAnyBallot, 5_672, 20_000),
+    (Bug::ReuseBallot, 481, 3_000),
 ];
 
 #[test]

@@ -57,7 +57,7 @@ fn a_forged_confirmation_is_found_as_a_stale_sync() {
 #[test]
 fn a_member_that_trusts_a_stale_list_is_found() {
     let trial = ServerBugTrial { profile: Profile::Members, bug: ServerBug::TrustsStaleList };
-    let (seed, message) = find_bug(&trial, 8, 1..=200).expect("a member votes without the list in effect");
+    let (seed, message) = find_bug(&trial, 16, 1..=200).expect("a member votes without the list in effect");
     assert!(message.contains("member lists"), "seed {seed}: {message}");
 }
 

@@ -27,7 +27,7 @@ fn the_extensions_keep_the_guarantees_under_every_profile() {
 
 #[test]
 fn a_move_that_loses_the_extensions_is_found() {
-    is_found(ProxyBug::ForgetsFlags, Profile::Failovers, 4, "dialect");
+    is_found(ProxyBug::ForgetsFlags, Profile::Failovers, 10, "dialect");
 }
 
 #[test]

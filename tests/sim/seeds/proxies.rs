@@ -55,7 +55,7 @@ fn a_repeated_write_is_found() {
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    is_found(ProxyBug::SkipsSync, Profile::Failovers, 87, &["session order", "exactly once", "going back"]);
+    is_found(ProxyBug::SkipsSync, Profile::Failovers, 109, &["session order", "exactly once", "going back"]);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn a_read_that_is_repeated_after_a_later_write_is_found() {
 
 #[test]
 fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
-    is_found(ProxyBug::LosesEvents, Profile::Failovers, 4, &["lost event"]);
+    is_found(ProxyBug::LosesEvents, Profile::Failovers, 3, &["lost event"]);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_move_that_loses_an_identity_is_found() {
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, 194, &["extra event"]);
+    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, 105, &["extra event"]);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn taking_a_session_back_is_found() {
     is_found(
         ProxyBug::TakesSessionBack,
         Profile::Calm,
-        5,
+        1,
         &["seamless", "kept connections", "session order", "late write"],
     );
 }

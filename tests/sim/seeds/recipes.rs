@@ -34,7 +34,7 @@ fn injected_bugs_are_detected() {
         (Recipe::Lock, ClientBug::NoFencing, 37),
         (Recipe::Election, blind, 60),
         (Recipe::Election, wrong_watch, 3),
-        (Recipe::Semaphore, blind, 2),
+        (Recipe::Semaphore, blind, 5),
         (Recipe::Counter, blind, 3),
         (Recipe::Queue, blind, 2),
         (Recipe::Topic, blind, 5),

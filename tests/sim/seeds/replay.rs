@@ -27,7 +27,7 @@ fn the_suggested_command_prints_the_whole_trace_of_a_panic() {
         assert_eq!(output.status.code(), Some(1), "sim {arguments}");
         String::from_utf8(output.stdout).expect("its output is text")
     };
-    let report = failing_output("--bug TrustsStaleList --seed 8 --seeds 200 --jobs 1");
+    let report = failing_output("--bug TrustsStaleList --seed 16 --seeds 200 --jobs 1");
     let trace = failing_output(report.rsplit_once("run: sim ").expect("the report suggests a command").1);
     assert!(trace.lines().any(|line| line.trim_start().starts_with("0.")), "the first millisecond is missing");
     assert!(trace.contains("FAILED, panicked: member lists"));

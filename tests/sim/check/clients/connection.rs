@@ -55,7 +55,7 @@ pub struct Connection {
     /// When the client sent something after which the server must close the connection.
     closing_since: Option<Micros>,
     /// When the last write was sent that has been executed.
-    written_at: Micros,
+    write_sent_at: Micros,
     /// When the last reply arrived.
     replied_at: Micros,
     /// The length of the long paths that the client has asked to watch.
@@ -102,7 +102,7 @@ impl Connection {
             served: (facts.now, facts.now),
             received_at: facts.now,
             closing_since: None,
-            written_at: 0,
+            write_sent_at: 0,
             replied_at: facts.now,
             requested_watch_bytes: 0,
             confirmed_watch_bytes: 0,
@@ -284,8 +284,8 @@ impl Connection {
     }
 
     /// Returns when the last write was sent that has been executed.
-    pub fn written_at(&self) -> Micros {
-        self.written_at
+    pub fn write_sent_at(&self) -> Micros {
+        self.write_sent_at
     }
 
     /// Checks that it does not wait for a write, although its member has executed one that was sent at the time `overtaken_at`.
@@ -382,9 +382,12 @@ impl Connection {
         self.replied_at = facts.now;
         self.served.1 = pending.sent_at;
         if is_ordered {
-            self.written_at = pending.sent_at;
+            self.write_sent_at = pending.sent_at;
         }
-        record.requests.on_answered(pending.index, zxid, is_ordered);
+        // A sync that a read-only server has refused says nothing about earlier writes.
+        if !(self.is_read_only && pending.request.is_sync()) {
+            record.requests.on_answered(pending.index, zxid, is_ordered);
+        }
         let server = self.route.server;
         record.lifetime.on_contact(Contact {
             sent_at: pending.sent_at,

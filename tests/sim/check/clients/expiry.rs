@@ -205,21 +205,27 @@ impl Lifetime {
 
     fn check_early(&self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
         let Proposal { at, term_began, .. } = entry.proposal;
-        let earlier = || self.contacts.iter().rev().filter(|contact| contact.answered_at <= at);
-        let known = earlier().find(|contact| is_known(contact, entry, facts));
-        let known_at = known.map_or(0, |contact| contact.sent_at).max(term_began).max(self.opened_at.unwrap_or(0));
-        // A member that has run for long after a contact has reported it, or has stopped serving.
-        let is_old = |contact: &&Contact| contact.answered_at + UNREPORTED_MAX + self.longest_timeout() / 20 <= at;
-        let old = earlier().filter(is_old).find(|contact| !follows_pause(contact, facts));
-        let reported = old.and_then(|old| earlier().find(|contact| contact.sent_at + UNREPORTED_MAX <= old.sent_at));
-        let silent_since = known_at.max(reported.map_or(0, |contact| contact.sent_at));
         let was_known = |contact: &Contact| contact.answered_at <= at && is_known(contact, entry, facts);
+        let known = self.contacts.iter().rfind(|contact| was_known(contact));
+        let known_at = known.map_or(0, |contact| contact.sent_at).max(term_began).max(self.opened_at.unwrap_or(0));
+        let silent_since = known_at.max(self.last_reported(at, facts).map_or(0, |contact| contact.sent_at));
         let (timeout, _) = self.timeouts_since(term_began, was_known);
         if at + self.tolerance(facts) < silent_since + timeout {
             let (silence, timeout) = (ms(at - silent_since), ms(timeout));
             return Err(format!("expires at {} after {silence} of silence, but its timeout is {timeout}", ms(at)));
         }
         Ok(())
+    }
+
+    /// Returns the last contact that has reached the leader by the time `at`, whatever the faults were.
+    ///
+    /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. So if it has answered a contact, it has reported those
+    /// that were that much earlier, and such a report needs at most as long again.
+    fn last_reported(&self, at: Micros, facts: Facts<'_>) -> Option<&Contact> {
+        let report_time = UNREPORTED_MAX + self.longest_timeout() / 20;
+        let is_proof = |contact: &&Contact| contact.answered_at + report_time <= at && !follows_pause(contact, facts);
+        let proof = self.contacts.iter().rfind(is_proof)?;
+        self.contacts.iter().rfind(|contact| contact.sent_at + UNREPORTED_MAX <= proof.sent_at)
     }
 
     /// Returns the shortest and the longest timeout that a leader may apply, if it has served since the time `since`.

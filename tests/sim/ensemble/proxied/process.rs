@@ -32,6 +32,8 @@ const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
 const STARTED_BY: Micros = SECOND;
 /// The time between two seamless breaks. The proxy avoids the member after each, and needs another one that has the history.
 const SEAMLESS_PAUSE: Micros = 400 * MILLI;
+/// The longest time for which a member is out in `rolling`. A proxy need not hide a break on another member meanwhile.
+const OUTAGE_MAX: Micros = 1400 * MILLI;
 
 /// A simulated proxy.
 pub struct Proxy {
@@ -98,7 +100,9 @@ impl Proxy {
 
     /// Delivers a member's complete frames. At some, the connection breaks or falls silent.
     fn deliver_frames(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
-        let may_break = !context.is_quiet() && context.world_time() >= self.spared_until;
+        let is_second_failure =
+            self.is_seamless && context.time_since_last_fault().is_some_and(|time| time < OUTAGE_MAX);
+        let may_break = !context.is_quiet() && context.world_time() >= self.spared_until && !is_second_failure;
         while let Some((bytes, kind)) = self.wires.next_frame(conn, context) {
             let breaks = may_break && context.random().below(1000) < self.break_permille(kind);
             if breaks && self.is_seamless {

@@ -108,6 +108,10 @@ impl ProxyTrial {
         }
         setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
         features::draw_limits(random, setup);
+        if self.is_seamless() {
+            // With the small limits of a run, a member with a slow disk may not catch up before the next one fails.
+            setup.deployment.disk_slowness = 1;
+        }
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)
