@@ -18,6 +18,7 @@ use recipe::semaphore::{Layout, Semaphore};
 use recipe::topic::{Retention, Topic};
 use recipe::view::{Depth, View, ZnodeChange};
 use recipe::{Cache, Election};
+use support::wire::code::SYSTEM_ERROR;
 
 use super::{ClientBug, ROOT, Recipe, RecipeEvent, RecipeSetup, cache};
 use crate::network::NodeId;
@@ -46,7 +47,10 @@ pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, told
         // Each round uses a new id.
         next += 256;
         let round = round(usage, node, next, &client, &told);
-        if let Err(ClientError::Refused { code, path }) = round.await {
+        // The checks of replies know whether a disk may be full.
+        if let Err(ClientError::Refused { code, path }) = round.await
+            && code != SYSTEM_ERROR
+        {
             panic!("the request for {path} failed with {code}");
         }
         done += usize::from(was_quiet);
