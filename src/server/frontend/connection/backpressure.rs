@@ -61,6 +61,8 @@ pub struct Backpressure {
     outstanding_max: usize,
     /// The expected requests of the connections that have been admitted, but have not run yet.
     reserved: usize,
+    /// The number of those connections.
+    woken: usize,
     /// The spared requests that have passed the queue since it last advanced.
     overtaken: usize,
 }
@@ -128,7 +130,7 @@ impl ReadPass {
 impl Backpressure {
     pub(crate) fn new(context: &Context) -> Backpressure {
         let outstanding_max = context.settings.global_outstanding_limit.div_ceil(context.count);
-        Backpressure { queues: Default::default(), last: 0, outstanding_max, reserved: 0, overtaken: 0 }
+        Backpressure { queues: Default::default(), last: 0, outstanding_max, reserved: 0, woken: 0, overtaken: 0 }
     }
 
     /// Returns the number of paused connections.
@@ -143,6 +145,7 @@ impl Backpressure {
         let admission = match std::mem::take(&mut conn.pause.admission) {
             Admission::Reserved => {
                 self.reserved -= conn.pause.burst;
+                self.woken -= 1;
                 Admission::Admitted
             }
             Admission::Admitted if conn.pipeline.backlog().requests < conn.pause.burst => Admission::Spared,
@@ -228,12 +231,13 @@ impl Backpressure {
             return;
         }
         while (self.has_room(context) || self.is_overdue())
-            && !is_throttled(context)
+            && !self.is_throttled(context)
             && let Some((_, id)) = self.queues[PauseCause::Limit as usize].pop_first()
         {
             let conn = conns.get(id).expect("a removed connection has left its queue");
             conn.pause.admission = Admission::Reserved;
             self.reserved += conn.pause.burst;
+            self.woken += 1;
             self.overtaken = 0;
             conn.reader.notify();
         }
@@ -272,8 +276,9 @@ impl Backpressure {
     pub(crate) fn check(&self, conns: &ConnTable) {
         let queued = |conn: &Conn| conn.pause.place.and_then(|(cause, place)| self.queues[cause as usize].get(&place));
         assert_eq!(conns.iter().filter(|conn| queued(conn) == Some(&conn.id)).count(), self.count());
-        let reserved = conns.iter().filter(|conn| conn.pause.admission == Admission::Reserved);
-        assert_eq!(reserved.map(|conn| conn.pause.burst).sum::<usize>(), self.reserved);
+        let woken = || conns.iter().filter(|conn| conn.pause.admission == Admission::Reserved);
+        assert_eq!(woken().count(), self.woken);
+        assert_eq!(woken().map(|conn| conn.pause.burst).sum::<usize>(), self.reserved);
     }
 
     fn has_room(&self, context: &Context) -> bool {
@@ -302,7 +307,15 @@ impl Backpressure {
             Admission::Queued => true,
             _ => conn.pipeline.backlog().requests > 0,
         };
-        (waits && !inbox.bytes().is_empty()) || is_throttled(context)
+        (waits && !inbox.bytes().is_empty()) || self.is_throttled(context)
+    }
+
+    /// Returns whether `request_throttle_max_requests` is reached, which spares no connection. Each woken connection holds a place,
+    /// or the one that was just answered would take it.
+    #[inline]
+    fn is_throttled(&self, Context { backlog, settings, .. }: &Context) -> bool {
+        let limit = settings.config.local.request_throttle.max_requests;
+        limit.is_some_and(|limit| backlog.get().requests + self.woken >= limit as usize)
     }
 
     /// Returns whether the next frame must wait for the log. Clients that only read are not delayed by writers.
@@ -326,10 +339,4 @@ impl Backpressure {
 #[inline]
 fn are_writes_paused(Context { shared, to_replica, backlog, settings, .. }: &Context) -> bool {
     shared.log_is_behind() || to_replica.is_full() || backlog.get().held_bytes > settings.log_behind_bytes
-}
-
-/// Whether `request_throttle_max_requests` is reached, which spares no connection.
-#[inline]
-fn is_throttled(Context { backlog, settings, .. }: &Context) -> bool {
-    settings.config.local.request_throttle.max_requests.is_some_and(|max| backlog.get().requests >= max as usize)
 }

@@ -1,4 +1,4 @@
-//! Tests of the queue at `globalOutstandingLimit`.
+//! Tests of the queue at `globalOutstandingLimit` and `request_throttle_max_requests`.
 
 use super::*;
 
@@ -12,7 +12,11 @@ struct Crowd {
 
 impl Crowd {
     fn new(count: usize) -> Crowd {
-        let mut harness = Harness::with(&["zookeeper.globalOutstandingLimit=7"]);
+        Crowd::with("zookeeper.globalOutstandingLimit=7", count)
+    }
+
+    fn with(limit: &str, count: usize) -> Crowd {
+        let mut harness = Harness::with(&[limit]);
         let clients = (0..count).map(|_| harness.connect()).collect();
         let mut crowd = Crowd { harness, clients, admitted: VecDeque::new() };
         (0..4 * count).for_each(|at| crowd.send(at / 4));
@@ -65,6 +69,17 @@ fn clients_at_the_limit_get_equal_shares() {
     let (mut crowd, mut replies) = (Crowd::new(4), [0; 4]);
     crowd.run(400, &mut replies);
     assert!(replies.iter().all(|count| (85..=115).contains(count)), "{replies:?}");
+}
+
+/// Regression: as above. A client that pipelined kept all others from being served, and from connecting.
+#[test]
+fn clients_at_the_throttle_get_equal_shares() {
+    for limit in [1, 2, 10] {
+        let mut crowd = Crowd::with(&format!("zookeeper.request_throttle_max_requests={limit}"), 4);
+        let mut replies = [0; 4];
+        crowd.run(100, &mut replies);
+        assert!(replies.iter().all(|count| (20..=30).contains(count)), "{limit}: {replies:?}");
+    }
 }
 
 /// Regression: their requests kept the backlog above the limit, so the queue never advanced.
