@@ -261,7 +261,7 @@ impl Frontend {
             self.watch_budget.set_limit(limits.watches);
         }
         self.watch_budget.check(&self.watches, &mut self.conns, &self.context, &mut self.metrics);
-        self.replica_stall.check(&mut self.conns, &self.context);
+        self.replica_stall.check(&mut self.conns, &mut self.context);
         self.deferred.retry_waiting(&self.context);
         // A reader task that waits for bytes does not notice that its outbox has drained.
         self.long_replies.unpark(&self.context, |_| true);

@@ -28,6 +28,8 @@ pub struct Context {
     pub mode_since: Millis,
     /// The member has no leader, and its clients wait for the next one.
     pub is_suspended: bool,
+    /// For how long the replica has been stalled, if that is long. See `replica_stall.rs`.
+    pub replica_stalled_ms: Option<u64>,
     /// Totals over the pipelines of all connections.
     pub backlog: Rc<Cell<Backlog>>,
     /// The number of requests since startup, shared with the other roles on the executor.
@@ -68,6 +70,7 @@ impl Context {
             mode,
             mode_since,
             is_suspended,
+            replica_stalled_ms: None,
             backlog,
             requests,
             wakeups,

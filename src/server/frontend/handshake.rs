@@ -22,7 +22,7 @@ use super::pipeline::{RequestContext, Turn};
 use super::responder::Responder;
 use super::resume::ring::ResultRing;
 use super::throttle::HandshakeBucket;
-use super::{ReaderAction, extensions, resume};
+use super::{ReaderAction, extensions, replica_stall, resume};
 use crate::mailbox::messages::{Resume, ToReplica};
 
 /// Passes a handshake to the replica, unless the client must try another member.
@@ -108,6 +108,11 @@ fn admits(
         let reason =
             if context.mode == Mode::Idle { "it has no leader" } else { "it is the leader, and leaderServes=no" };
         tracing::debug!(%peer, reason, "closing a connection: this member is not serving clients");
+        return false;
+    }
+    // The replica would execute the handshake long after its client has given up, and take the session from another member.
+    if replica_stall::endangers(timeout_ms, context) {
+        tracing::debug!(%peer, "closing a connection: the replica executor is stalled");
         return false;
     }
     // A member without a leader cannot know whether a global session is still alive, and must not report it as expired.

@@ -1,9 +1,10 @@
 //! Closes a frontend's connections when the replica, on another executor, has been stalled for too long.
 //!
-//! Only the replica reports sessions to the leader, and only it can notice that the leader is gone. The frontend would go on
-//! answering pings and reads, so a client would keep a lock that the leader has released.
+//! Only the replica reports sessions to the leader, and only it can notice that the leader is gone or has been replaced. The frontend
+//! would go on answering pings and reads, so a client would keep a lock that the leader has released.
 //!
-//! The frontend counts its own checks instead of reading a clock, so a pause of the whole process is no stall.
+//! The frontend counts its own checks instead of reading a clock, so a pause of the whole process is no stall. Long stalls in close
+//! succession add up, as they do for the heartbeats in `link/stalls.rs`.
 
 use std::sync::atomic::Ordering;
 
@@ -14,40 +15,76 @@ use super::connection::budget::CHECK_INTERVAL;
 use super::connection::table::ConnTable;
 use super::context::Context;
 
-/// How long the replica has not run its timers.
+const INTERVAL_MS: u64 = CHECK_INTERVAL.as_millis() as u64;
+
+/// How long the replica has not run its timers. A stall is *long* from `ringkeeper.suspectAfterMs` on.
 #[derive(Default)]
 pub struct ReplicaStall {
     /// The replica's ticks at the last check.
     ticks: u64,
-    stalled_ms: u64,
+    /// The duration of the current stall.
+    current_ms: u64,
+    /// The total of the earlier long stalls in this series.
+    earlier_ms: u64,
+    /// The time since the last of them.
+    running_ms: u64,
+    /// Whether this series has been logged.
+    is_logged: bool,
+}
+
+/// Returns whether the replica's stall puts a session with this timeout at risk.
+pub fn endangers(timeout_ms: i32, context: &Context) -> bool {
+    let Some(stalled_ms) = context.replica_stalled_ms else { return false };
+    let Some(membership) = &context.settings.config.membership else { return false };
+    // The last report of the session may be a third of its timeout old.
+    let may_expire = stalled_ms >= u64::from(timeout_ms.unsigned_abs()) / 2;
+    // A read-only member has no leader that could expire a session.
+    context.mode != Mode::ReadOnly && (may_expire || stalled_ms >= membership.sync_limit_ms)
 }
 
 impl ReplicaStall {
     /// Closes the connections whose sessions the stall puts at risk. Call it once in each [`CHECK_INTERVAL`].
-    pub fn check(&mut self, conns: &mut ConnTable, context: &Context) {
+    pub fn check(&mut self, conns: &mut ConnTable, context: &mut Context) {
         let Some(membership) = &context.settings.config.membership else { return };
         let ticks = context.shared.replica_ticks.load(Ordering::Relaxed);
-        if ticks != self.ticks {
-            *self = ReplicaStall { ticks, stalled_ms: 0 };
-            return;
-        }
-        self.stalled_ms += CHECK_INTERVAL.as_millis() as u64;
-        // A read-only member has no leader that could expire a session.
-        if self.stalled_ms < u64::from(membership.suspect_after_ms) || context.mode == Mode::ReadOnly {
-            return;
-        }
-        let mut closed = 0;
-        for conn in conns.iter_mut().filter(|conn| matches!(conn.phase, Phase::Establishing | Phase::Serving)) {
-            // A stalled leader expires no session. A learner's last report may be a third of a timeout old.
-            let may_expire =
-                context.mode != Mode::Leader && self.stalled_ms >= u64::from(conn.timeout_ms.unsigned_abs()) / 2;
-            if may_expire || self.stalled_ms >= membership.sync_limit_ms {
+        context.replica_stalled_ms = self.measure(ticks, u64::from(membership.suspect_after_ms));
+        let Some(stalled_ms) = context.replica_stalled_ms else { return };
+        for conn in conns.iter_mut() {
+            if matches!(conn.phase, Phase::Establishing | Phase::Serving) && endangers(conn.timeout_ms, context) {
                 conn.close();
-                closed += 1;
+                self.warn_once(stalled_ms);
             }
         }
-        if closed > 0 {
-            tracing::warn!(stalled_ms = self.stalled_ms, closed, "the replica is stalled: closing client connections");
+    }
+
+    /// Counts one interval. During a long stall, returns the duration of its series.
+    fn measure(&mut self, ticks: u64, long_ms: u64) -> Option<u64> {
+        if ticks == self.ticks {
+            self.current_ms += INTERVAL_MS;
+            return (self.current_ms >= long_ms).then_some(self.earlier_ms + self.current_ms);
+        }
+        self.ticks = ticks;
+        let ended_ms = std::mem::take(&mut self.current_ms);
+        if ended_ms >= long_ms {
+            self.earlier_ms += ended_ms;
+            self.running_ms = 0;
+        } else {
+            self.running_ms += ended_ms + INTERVAL_MS;
+        }
+        if self.running_ms >= long_ms {
+            *self = ReplicaStall { ticks, ..ReplicaStall::default() };
+        }
+        None
+    }
+
+    fn warn_once(&mut self, stalled_ms: u64) {
+        if !self.is_logged {
+            self.is_logged = true;
+            tracing::warn!(
+                stalled_ms,
+                "the replica executor is stalled: closing client connections; \
+                 check that its CPU is not overloaded, and restart this member if the stall lasts"
+            );
         }
     }
 }

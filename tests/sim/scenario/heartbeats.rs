@@ -15,6 +15,14 @@ fn separate_link() -> Settings<'static> {
     Settings { layout: Some("replica+log+serve=0/link=1"), ..Settings::default() }
 }
 
+fn separate_frontend() -> Settings<'static> {
+    Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() }
+}
+
+fn short_handshake() -> Handshake {
+    Handshake { timeout_ms: 4000, ..Handshake::default() }
+}
+
 /// Stalls `role` on one member, and checks that no member changes its role and that all keep their clients.
 fn survives_a_stall(ensemble: &SimEnsemble, node: NodeId, role: &'static str) {
     let before = ensemble.status();
@@ -47,15 +55,60 @@ fn a_leader_keeps_its_role_while_a_separate_link_executor_is_stalled() {
     });
 }
 
+/// Regression: a stalled leader kept its clients until `syncLimit`, although its successor had expired their sessions.
+#[test]
+fn a_stalled_leader_that_is_cut_off_closes_its_connections() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
+        let leader = ensemble.wait_for_agreement();
+        let mut session = ensemble.session_with(leader, &short_handshake());
+        ensemble.stall(leader, "replica");
+        ensemble.isolate(leader);
+        ensemble.run_for(2500 * MILLI);
+        assert!(session.try_call(opcode::PING, &[]).is_err(), "the next leader may soon expire this session");
+    });
+}
+
+/// Regression: one tick of the replica restarted the count, while the other members had long given up on it.
+#[test]
+fn stalls_of_the_replica_add_up_only_in_close_succession() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
+        let leader = ensemble.wait_for_agreement();
+        let mut session = ensemble.session_with(leader, &short_handshake());
+        for (running_time, is_kept) in [(SECOND, true), (SECOND, true), (100 * MILLI, false)] {
+            ensemble.run_for(running_time);
+            let stall = ensemble.stall(leader, "replica");
+            ensemble.run_for(1500 * MILLI);
+            assert_eq!(session.try_call(opcode::PING, &[]).is_ok(), is_kept, "after running for {running_time} us");
+            ensemble.lift(stall);
+        }
+    });
+}
+
+/// Regression: the replica executed such handshakes after its stall, and took sessions from their new connections.
+#[test]
+fn a_stalled_member_does_not_queue_the_handshakes_that_it_refuses() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
+        let [leader, follower, _] = ensemble.roles();
+        let stall = ensemble.stall(follower, "replica");
+        ensemble.run_for(2500 * MILLI);
+        assert!(ensemble.handshake(follower, &short_handshake()).is_err());
+        ensemble.lift(stall);
+        ensemble.run_for(SECOND);
+        assert_eq!(ensemble.tree(leader, |tree| tree.sessions().len()), 0);
+    });
+}
+
 /// Regression: the other executor kept answering, so the client held its locks after its session had expired.
 #[test]
 fn a_member_whose_replica_is_stalled_closes_its_connections() {
     for_seeds(SEEDS, |seed| {
-        let settings = Settings { layout: Some("replica+link+log=0/serve=1"), ..Settings::default() };
-        let ensemble = SimEnsemble::start(seed, 3, settings);
+        let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
         let [_, follower, _] = ensemble.roles();
         let mut long = ensemble.session(follower);
-        let mut short = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+        let mut short = ensemble.session_with(follower, &short_handshake());
         ensemble.stall(follower, "replica");
         ensemble.run_for(2500 * MILLI);
         assert!(short.try_call(opcode::PING, &[]).is_err(), "the leader may soon expire this session");
@@ -97,7 +150,7 @@ fn keeps_active_sessions(settings: Settings<'_>, role: &'static str) {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, follower, _] = ensemble.roles();
-        let mut session = ensemble.session_with(follower, &Handshake { timeout_ms: 4000, ..Handshake::default() });
+        let mut session = ensemble.session_with(follower, &short_handshake());
         let stall = ensemble.stall(leader, role);
         for _ in 0..16 {
             assert!(session.exists("/", false).is_ok());
@@ -124,7 +177,7 @@ fn sessions_expire_with_a_short_suspicion_time() {
     for_seeds(SEEDS, |seed| {
         let lines = ["standaloneEnabled=false", "ringkeeper.heartbeatMs=10", "ringkeeper.suspectAfterMs=30"];
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&lines));
-        drop(ensemble.session_with(0, &Handshake { timeout_ms: 4000, ..Handshake::default() }));
+        drop(ensemble.session_with(0, &short_handshake()));
         ensemble.run_for(3900 * MILLI);
         assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 1);
         // A timeout is rounded up to a tick.
