@@ -204,9 +204,11 @@ impl Checks {
         }
     }
 
-    /// Replaces the planned fault with this index by the one that it has become.
-    pub fn on_aimed(&mut self, index: usize, fault: Fault) {
-        self.rules.plan.faults[index].fault = fault;
+    /// Replaces the planned fault with this index by the one that it has become, and that begins now.
+    pub fn on_aimed(&mut self, now: Micros, index: usize, fault: Fault) {
+        let planned = &mut self.rules.plan.faults[index];
+        planned.fault = fault;
+        planned.begin = now;
     }
 
     /// Runs the checks that depend on what has happened later. Call it when the run is over.

@@ -4,7 +4,6 @@
 
 use std::cmp::Reverse;
 use std::fmt::Debug;
-use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -63,8 +62,8 @@ struct Options {
     #[arg(long)]
     probes: bool,
     /// The number of seeds that run in parallel
-    #[arg(long, default_value = "2")]
-    jobs: NonZeroUsize,
+    #[arg(long, default_value_t = 2)]
+    jobs: usize,
     /// The detail of the trace: none, notes or messages
     #[arg(long = "story", default_value = "notes", value_parser = |name: &str| choose(name, DETAILS))]
     detail: Detail,
@@ -95,11 +94,12 @@ enum Protocol {
 }
 
 impl Protocol {
-    /// Returns about how many ordinary seeds take as long as one of this protocol. A sweep runs that much fewer of them.
-    fn cost(self) -> u64 {
+    /// Returns about how many ordinary seeds take as long as one under `profile`. A sweep runs that much fewer of them.
+    fn cost(self, profile: Profile) -> u64 {
         match self {
             Protocol::Overload => 10,
             Protocol::Disaster => 3,
+            _ if profile == Profile::Rolling => 5,
             _ => 1,
         }
     }
@@ -126,6 +126,7 @@ fn main() -> ExitCode {
     }
     result.unwrap_or_else(|problem| {
         errln!("error: {problem}");
+        output::logging::flush();
         ExitCode::from(2)
     })
 }
@@ -159,7 +160,7 @@ impl Options {
         let mut seed = self.seed;
         for profile in Profile::ALL {
             for &protocol in Protocol::value_variants().iter().filter(|it| **it != Protocol::Paxos && it.has(profile)) {
-                let seeds = self.seeds.map(|seeds| seeds.div_ceil(protocol.cost()));
+                let seeds = self.seeds.map(|seeds| seeds.div_ceil(protocol.cost(profile)));
                 let options = Options { protocol, profile, seed, seeds, keep_going: true, ..self.clone() };
                 options.check()?;
                 has_passed &= options.run()? == ExitCode::SUCCESS;
@@ -222,7 +223,7 @@ impl Options {
     /// Runs a range of seeds and reports the failures.
     fn play_range(&self, trial: &impl Trial, seeds: u64) -> ExitCode {
         let begun = Instant::now();
-        let range = Range { first: self.seed, seeds, jobs: self.jobs.get(), keeps_going: self.keep_going };
+        let range = Range { first: self.seed, seeds, jobs: self.jobs, keeps_going: self.keep_going };
         let Summary { played, events, fingerprint, failures } = run_seeds(trial, &range);
         let seconds = begun.elapsed().as_secs_f64();
         let (options, rate) = (self.to_arguments(), played as f64 / seconds);

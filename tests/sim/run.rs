@@ -157,5 +157,6 @@ pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
 
 /// Returns the name of the check with which a message starts.
 fn check_of(message: &str) -> &str {
+    let message = message.strip_prefix("panicked: ").unwrap_or(message);
     message.split(':').next().unwrap_or_default()
 }

@@ -136,7 +136,7 @@ pub trait Checker<N: Node> {
     fn on_crash(&mut self, _at: Micros, _node: NodeId, _how: Crash) {}
 
     /// Called when the planned fault with this index has found its target, and has become `fault`.
-    fn on_aimed(&mut self, _index: usize, _fault: Fault) {}
+    fn on_aimed(&mut self, _at: Micros, _index: usize, _fault: Fault) {}
 
     /// Returns whether the run has reached its goal. Called only after the last fault has ended.
     fn is_done(&self) -> bool;
@@ -313,7 +313,7 @@ impl<N: Node> World<N> {
                 CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
                 CheckerInput::Traffic(conn, traffic) => checker.on_traffic(self.schedule.now(), node, conn, traffic)?,
                 CheckerInput::Crash(how) => checker.on_crash(self.schedule.now(), node, how),
-                CheckerInput::Aimed(index, fault) => checker.on_aimed(index, fault),
+                CheckerInput::Aimed(index, fault) => checker.on_aimed(self.schedule.now(), index, fault),
             }
         }
         Ok(())

@@ -259,6 +259,7 @@ impl Clients {
     pub fn forget_sessions(&mut self) {
         self.streams.retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
         self.sessions.clear();
+        self.abandoned = Abandoned::default();
         self.admissions.forget_handshakes();
         self.ended.clear();
     }

@@ -78,6 +78,10 @@ impl Promises {
                 "durability: n{member} stores epoch {epoch} with a log up to {last:#x}, not {beginning:#x}"
             ));
         }
+        let has_new_state = epochs.generation > before.registered.epochs.generation && own.synchronized.is_some();
+        if has_new_state && epochs.current < epochs.accepted {
+            return Err(format!("durability: n{member} switches to its leader's state, but not to its epoch"));
+        }
         if disk.durable.epochs.accepted < own.promised {
             return Err(format!("durability: n{member} has lost its promise of epoch {}", own.promised));
         }

@@ -157,13 +157,15 @@ impl Quorums {
         let intact = self.select(|member| !member.has_forgotten);
         let (list, earlier) = self.lists_at(last, history);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
-        let is_changing = change.is_some_and(|change| !history.is_committed(change.zxid));
-        // A voter that only the new list has may be ahead, because it cannot be elected itself.
+        let joiners = change.map_or(0, |change| list.voters & !self.list_of(change.previous.as_deref()).voters);
+        // A voter that only the new list has may be ahead, because it cannot be elected until it knows that the list is committed.
         let has_quorum = match earlier {
             Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
-            // What only those have was not committed, if they are no quorum.
-            None if is_changing => list.has_quorum(promised & intact) && !list.has_quorum(!(not_ahead & intact)),
-            None => list.has_quorum(not_ahead & intact),
+            // What only those and the silent voters have was not committed, if they are no quorum.
+            None => {
+                let counted = not_ahead | (promised & joiners);
+                list.has_quorum(counted & intact) && !list.has_quorum(!(not_ahead & intact))
+            }
         };
         if has_quorum {
             return Ok(());

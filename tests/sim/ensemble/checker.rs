@@ -105,8 +105,10 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             && !members.has_quorum(intact.iter().fold(0, |set, node| set | 1 << node))
     }
 
-    /// Returns whether there is no leader, and a removed server was added again too early or a reconfig was interrupted. Otherwise, whether the clients have finished, and each server
-    /// that does not serve may have missed a change of ports.
+    /// Returns whether the ensemble waits for an operator to edit a member list. That is so in two cases:
+    ///
+    /// - There is no leader, and a removed server was added again too early or a reconfig was interrupted.
+    /// - The clients have finished, and each server that does not serve may have missed a change of ports.
     fn needs_operator(&self, world: &mut World<Process>) -> bool {
         let Some(operator) = &world.setup_mut().operator else { return false };
         let operator = operator.borrow();
@@ -152,8 +154,8 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
         self.finished.remove(&node);
     }
 
-    fn on_aimed(&mut self, index: usize, fault: Fault) {
-        self.checks.on_aimed(index, fault);
+    fn on_aimed(&mut self, at: Micros, index: usize, fault: Fault) {
+        self.checks.on_aimed(at, index, fault);
     }
 
     fn is_done(&self) -> bool {

@@ -15,8 +15,10 @@ const NO_EPOCH: [u8; 4] = (-1_i32).to_be_bytes();
 pub struct QuorumTap {
     leader: NodeId,
     from_learner: Packets,
-    /// Decoded only until the leader has announced its epoch.
-    from_leader: Packets,
+    /// `None` after the leader has begun to send a snapshot, which does not consist of packets.
+    from_leader: Option<Packets>,
+    /// The last proposal that the leader has sent.
+    proposed: i64,
     epoch: Option<u32>,
     /// The epoch that the learner had promised when it connected.
     accepted: u32,
@@ -52,7 +54,8 @@ impl QuorumTap {
         QuorumTap {
             leader,
             from_learner: Packets::new(),
-            from_leader: Packets::new(),
+            from_leader: Some(Packets::new()),
+            proposed: 0,
             epoch: None,
             accepted: 0,
             has_abstained: false,
@@ -62,19 +65,25 @@ impl QuorumTap {
 
     /// Processes bytes from the leader.
     pub fn on_leader_bytes(&mut self, bytes: &[u8]) {
-        if self.epoch.is_some() {
-            return;
-        }
-        self.from_leader.received.extend_from_slice(bytes);
-        while let Some(packet) = self.from_leader.next() {
-            if packet.kind == kind::LEADER_INFO {
-                self.epoch = Some((packet.zxid >> 32) as u32);
-                return;
+        let Some(packets) = &mut self.from_leader else { return };
+        packets.received.extend_from_slice(bytes);
+        while let Some(packet) = packets.next() {
+            match packet.kind {
+                kind::LEADER_INFO => self.epoch = Some((packet.zxid >> 32) as u32),
+                kind::PROPOSAL => self.proposed = packet.zxid,
+                kind::SNAP => {
+                    self.from_leader = None;
+                    return;
+                }
+                _ => {}
             }
         }
     }
 
     /// Processes bytes from the learner, and returns the promises and acknowledgements in them.
+    ///
+    /// # Panics
+    /// If it acknowledges a proposal that this connection has not delivered.
     pub fn on_learner_bytes(&mut self, bytes: &[u8]) -> Vec<CheckEvent> {
         self.from_learner.received.extend_from_slice(bytes);
         let mut promises = Vec::new();
@@ -93,6 +102,12 @@ impl QuorumTap {
                     }));
                 }
                 kind::ACK => {
+                    let is_for_epoch = packet.zxid as u32 == 0;
+                    assert!(
+                        is_for_epoch || packet.zxid <= self.proposed || self.from_leader.is_none(),
+                        "durability: a learner acknowledges {:#x}, which its connection has not delivered",
+                        packet.zxid
+                    );
                     self.has_adopted = true;
                     promises.push(CheckEvent::Acknowledged(packet.zxid as Zxid));
                 }

@@ -59,6 +59,8 @@ struct Watch {
     inspect_at: Option<Micros>,
     /// When they are next counted.
     count_at: Micros,
+    /// The first file that was superfluous at the last count.
+    superfluous: Option<String>,
     /// Whether this event has left the files in a state that few restarts meet.
     has_unusual_files: bool,
 }
@@ -67,6 +69,7 @@ impl Server {
     /// Starts the server process. After a disaster, the operator's command runs first, as a process of its own.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
         let Start { config: members, data_dir, .. } = Server::prepare(setup, context);
+        context.note(|| format!("has the settings {}", setup.deployment.settings.join(" ")));
         let (config, added, plan) = setup.deployment.load(context.id(), &members, &data_dir);
         if setup.deployment.volume_bytes.is_some() {
             context.disk().mem().set_capacity(setup.deployment.volume_bytes);
@@ -97,6 +100,7 @@ impl Server {
             is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
             inspect_at: Some(0),
             count_at: 0,
+            superfluous: None,
             has_unusual_files: false,
         };
         let mut server = Server { program, stop, watch, sync_break_percent: setup.sync_break_percent };
@@ -218,7 +222,10 @@ impl Watch {
         let now = context.world_time();
         let Some((_, on_disk)) = self.last_read.filter(|_| now >= self.count_at) else { return };
         self.count_at = now + INSPECTION_INTERVAL;
-        let needs_purge = self.files.needs_purge(context.disk().mem(), on_disk.durable.epochs.generation);
+        let superfluous = self.files.first_superfluous(context.disk().mem(), on_disk.durable.epochs.generation);
+        // With frequent snapshots, every count may find one that is about to be removed.
+        let needs_purge = superfluous.is_some() && superfluous == self.superfluous;
+        self.superfluous = superfluous;
         context.report(Report::Check(CheckEvent::Needs(Chore::Purge, needs_purge)));
     }
 }

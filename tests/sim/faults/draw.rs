@@ -8,7 +8,7 @@ use super::{
 };
 use crate::disk::Calls;
 use crate::network::{NodeId, NodeSet};
-use crate::schedule::{MILLI, Micros};
+use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The limits within which a plan is generated.
 #[derive(Clone, Copy, Debug)]
@@ -178,8 +178,12 @@ fn aim_at_leader(random: &mut Random, profile: Profile, shape: &PlanLimits) -> V
         _ => return Vec::new(),
     };
     let mut faults = Vec::new();
-    for _ in 0..random.below(losses_max + 1) {
-        faults.extend(leader::lose_proposals(random, shape));
+    if shape.span > 2 * SECOND && random.chance(15) {
+        faults.extend(leader::lose_segments(random, shape));
+    } else {
+        for _ in 0..random.below(losses_max + 1) {
+            faults.extend(leader::lose_proposals(random, shape));
+        }
     }
     if random.chance(slow_percent) {
         faults.extend(leader::outrun_disk(random, shape));

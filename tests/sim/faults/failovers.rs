@@ -77,11 +77,11 @@ fn round(
             plan(fails_at - MILLI, fails_at + random.bits() % LOSS_MAX, Fault::Stall { node, role: "replica" });
         }
     }
-    // The next leader hands over while a member with a slow disk joins it.
-    if shape.servers > 3 && random.chance(30) {
-        plan(fails_at, end, Fault::SlowDisk { node: late, times: 512 });
-        let stops_at = fails_at + random.bits() % (end - fails_at);
-        plan(stops_at, end, Fault::OnLeader { servers: shape.servers, fault: LeaderFault::Stop });
+    // The next leader hands over before one of its learners has begun the term.
+    if shape.servers > 3 && random.chance(40) {
+        for fault in [LeaderFault::Stop, LeaderFault::StallOther(late)] {
+            plan(fails_at + MILLI, end, Fault::OnLeader { servers: shape.servers, fault });
+        }
     }
     let fault = match random.below(6) {
         // The leader cannot commit its proposals in time for a handover.

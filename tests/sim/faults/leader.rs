@@ -32,6 +32,8 @@ pub enum LeaderFault {
     Crash(Crash),
     /// It gets SIGTERM.
     Stop,
+    /// The replica of this server stalls.
+    StallOther(NodeId),
     /// It loses power this many disk operations into its next truncation.
     CrashInTruncation(u64),
     /// The first one of these calls fails in its next truncation.
@@ -47,6 +49,11 @@ pub enum LeaderFault {
 }
 
 impl LeaderFault {
+    /// Returns whether it begins only once there is a leader.
+    pub fn waits_for_leader(self) -> bool {
+        matches!(self, LeaderFault::Stop | LeaderFault::StallOther(_))
+    }
+
     /// Returns the fault for this leader, which is one of the first `servers` nodes.
     pub fn aim(self, leader: NodeId, servers: usize) -> Fault {
         match self {
@@ -64,6 +71,7 @@ impl LeaderFault {
             LeaderFault::FailingTruncation(calls) => Fault::FailingTruncation { node: leader, calls },
             LeaderFault::SlowLink(to, extra_us) => Fault::SlowLink { from: leader, to, extra_us },
             LeaderFault::Stop => Fault::Stop { node: leader },
+            LeaderFault::StallOther(node) => Fault::Stall { node, role: "replica" },
             LeaderFault::Break(other) => Fault::Break { one: leader, other },
             LeaderFault::Stall(role) => Fault::Stall { node: leader, role },
             LeaderFault::SlowDisk(times) => Fault::SlowDisk { node: leader, times },
@@ -94,6 +102,22 @@ pub(super) fn lose_proposals(random: &mut Random, shape: &PlanLimits) -> Vec<Pla
     }
     faults.retain(|planned| planned.begin < planned.end);
     faults
+}
+
+/// Generates the faults with which a leader loses many proposals, and meets a fault when it drops their segments.
+pub(super) fn lose_segments(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+    let on_leader = |fault| Fault::OnLeader { servers: shape.servers, fault };
+    let begin = shape.span / 8 + random.bits() % (shape.span / 8);
+    let fails_at = begin + MUTED.0 + MUTED.1;
+    let end = fails_at + DOWN_MAX;
+    let count = random.below(TRUNCATION_OPERATIONS) as u64;
+    let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
+    let in_truncation = random.pick(&[LeaderFault::FailingTruncation(calls), LeaderFault::CrashInTruncation(count)]);
+    vec![
+        PlannedFault { begin, end, fault: on_leader(LeaderFault::Muted(None)) },
+        PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
+        PlannedFault { begin, end: shape.span, fault: on_leader(in_truncation) },
+    ]
 }
 
 /// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the others.

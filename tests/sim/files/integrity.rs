@@ -20,13 +20,14 @@ struct SegmentState {
 }
 
 impl FileReader {
-    /// Returns whether the server keeps more snapshots than it should, or an earlier generation.
-    pub fn needs_purge(&self, disk: &MemDisk, generation: u64) -> bool {
+    /// Returns the first file that the server should have removed: one of an earlier generation, or a snapshot too many.
+    pub fn first_superfluous(&self, disk: &MemDisk, generation: u64) -> Option<String> {
         let paths = disk.paths();
         let names = |generation| paths.iter().filter_map(move |path| self.name_in(path, generation));
-        let is_state = |name: &str| is_snapshot(name) || name.starts_with("segment.");
+        let is_state = |name: &&str| is_snapshot(name) || name.starts_with("segment.");
         let snapshots = names(generation).filter(|name| is_snapshot(name));
-        snapshots.count() > RETAINED_SNAPSHOTS || (0..generation).flat_map(names).any(is_state)
+        let oldest_snapshot = snapshots.clone().min().filter(|_| snapshots.count() > RETAINED_SNAPSHOTS);
+        (0..generation).flat_map(names).find(is_state).or(oldest_snapshot).map(str::to_owned)
     }
 
     /// Returns whether a snapshot of this generation is damaged, or a part of the log that the newest snapshot does not cover.

@@ -5,10 +5,13 @@ use std::io;
 use storage::MemDisk;
 use storage::mem::Call;
 
-use super::{CheckerInput, Machine, Node, NodeId, Update, World};
+use super::{CheckerInput, Machine, Node, NodeId, ScheduledEvent, Update, World};
 use crate::faults::{Crash, CrashPoint, Fault, Remedy};
-use crate::schedule::SECOND;
+use crate::schedule::{Micros, SECOND};
 use crate::trace::Detail;
+
+/// How often a fault that waits for a leader looks for one. It is less than a packet's latency.
+const LEADER_POLL: Micros = 40;
 
 impl<N: Node> Machine<N> {
     /// Gives the machine a disk with other contents, and with the same faults.
@@ -35,7 +38,12 @@ impl<N: Node> World<N> {
     pub(super) fn fault_begins(&mut self, index: usize) {
         if let Fault::OnLeader { servers, fault } = self.plan.faults[index].fault {
             let leads = |node: &NodeId| self.machines[*node].node.as_ref().is_some_and(N::leads);
-            let leader = (0..servers).find(leads).unwrap_or(servers - 1);
+            let leader = (0..servers).find(leads);
+            let has_time = self.schedule.now() + LEADER_POLL < self.plan.faults[index].end;
+            if leader.is_none() && fault.waits_for_leader() && has_time {
+                return self.schedule.after(LEADER_POLL, ScheduledEvent::FaultBegins(index));
+            }
+            let leader = leader.unwrap_or(servers - 1);
             self.plan.faults[index].fault = fault.aim(leader, servers);
             self.reports.push_back((leader, CheckerInput::Aimed(index, fault.aim(leader, servers))));
         }

@@ -302,7 +302,9 @@ impl Connection {
     /// # Errors
     /// If it does.
     pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
-        if !self.is_read_only {
+        // A local session ends as soon as its member reads the request to close it, so its client needs no other member.
+        let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(|it| *it.request == Request::Close);
+        if !self.is_read_only && !has_ended {
             overdue::check_leaderless(self.route, record.lifetime.granted_timeout(), facts)?;
         }
         let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };

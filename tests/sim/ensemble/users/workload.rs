@@ -46,14 +46,12 @@ pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, told
         let was_quiet = told.is_quiet.get();
         // Each round uses a new id.
         next += 256;
-        let round = round(usage, node, next, &client, &told);
-        // The checks of replies know whether a disk may be full.
-        if let Err(ClientError::Refused { code, path }) = round.await
-            && code != SYSTEM_ERROR
-        {
-            panic!("the request for {path} failed with {code}");
+        match round(usage, node, next, &client, &told).await {
+            // The checks of replies know whether a disk may be full.
+            Err(ClientError::Refused { code: SYSTEM_ERROR, .. }) => {}
+            Err(ClientError::Refused { code, path }) => panic!("the request for {path} failed with {code}"),
+            _ => done += usize::from(was_quiet),
         }
-        done += usize::from(was_quiet);
         sleep(&client, 100).await;
     }
     told.record(RecipeEvent::Finished);
