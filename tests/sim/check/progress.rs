@@ -155,8 +155,8 @@ fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
     facts.rules.members.has_quorum(reached_by(member, facts) & not_ahead & with_data(facts, quorums))
 }
 
-/// Returns the members that have joined the ensemble. An empty one trusts only a quorum of others, which it may not reach.
+/// Returns the members that have joined the ensemble, and have a transaction. An empty one trusts only a quorum of others, which it may not reach.
 fn with_data(facts: Facts<'_>, quorums: &Quorums) -> NodeSet {
-    let has_data = |member: &NodeId| quorums.stored(*member).epochs.current > 0;
+    let has_data = |member: &NodeId| quorums.stored(*member).epochs.current > 0 && quorums.stored(*member).last > 0;
     (0..facts.rules.servers).filter(has_data).fold(0, |set, member| set | 1 << member)
 }

@@ -81,11 +81,14 @@ impl Server {
             None => {
                 let served = serve(config, added, plan, stop.clone());
                 let (node, operator) = (context.id(), setup.operator.clone());
+                let may_be_damaged = contains(setup.damaged, node);
                 Program::new(setup, context, async move {
                     let Err(error) = served.await else { return STOPPED.to_owned() };
                     let is_handled = operator.is_some_and(|operator| operator.borrow_mut().on_exit(node, &error));
                     // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
-                    let is_expected = may_fail || is_handled || error.contains("cannot resolve the host name");
+                    let lacks_address = error.contains("cannot resolve the host name");
+                    let needs_restart_to_heal = may_be_damaged && error.contains("cannot reload the state from disk");
+                    let is_expected = may_fail || is_handled || lacks_address || needs_restart_to_heal;
                     assert!(is_expected, "exits: a server with a healthy disk failed: {error}");
                     error
                 })

@@ -14,6 +14,7 @@ use super::extra_faults::{DamageStyle, corrupt_trees, delay_joiners, replace_obs
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
 use crate::check::progress::STEADY;
+use crate::disk::Calls;
 use crate::faults::leader::LeaderFault;
 use crate::faults::{Fault, FaultPlan, PlanLimits, Profile};
 use crate::network::NetworkQuality;
@@ -258,6 +259,10 @@ impl EnsembleTrial {
             params.setup.deployment.segment_kib = 64;
             params.setup.workload.large_writer_percent = 100;
             params.setup.workload.eager_percent = 40;
+            // A leader's lost proposals must fill a segment.
+            if plan.has(fails_removal_in_truncation) && random.chance(70) {
+                params.setup.workload.write_only();
+            }
         }
         if random.chance(20) && !sets_files_aside && self.profile != Profile::Lasting {
             features::limit_volume(random, &mut params.setup.deployment);
@@ -275,4 +280,8 @@ fn needs_large_writes(fault: &Fault) -> bool {
         Fault::FullDisk { .. }
             | Fault::OnLeader { fault: CrashInTruncation(_) | FailingTruncation(_) | SlowLink(..), .. }
     )
+}
+
+fn fails_removal_in_truncation(fault: &Fault) -> bool {
+    matches!(fault, Fault::OnLeader { fault: LeaderFault::FailingTruncation(Calls::Removals), .. })
 }

@@ -169,6 +169,15 @@ impl Workload {
         workload
     }
 
+    /// Makes the clients send only writes, in quick succession. A write after a read would wait for the earlier writes.
+    pub fn write_only(&mut self) {
+        self.request_weights = [0; KINDS.len()];
+        self.request_weights[Kind::Create as usize] = 1;
+        self.request_weights[Kind::SetData as usize] = 4;
+        self.audit_percent = 0;
+        self.eager_percent = 100;
+    }
+
     /// Makes the requests of `focus` frequent.
     pub fn concentrate(&mut self, focus: Focus, random: &mut Random) {
         self.focus = focus;
