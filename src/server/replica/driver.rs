@@ -194,6 +194,9 @@ impl Driver<'_> {
     pub fn end_turn(&mut self) {
         self.member.input(|peer, _, out| peer.flush(out));
         self.run_actions();
+        if matches!(self.role, Role::Leader(.., fences) if fences.has_unsent()) {
+            self.with_requests(|requests, _| requests.answer_learners());
+        }
         self.member.connections.flush();
         self.member.link().dispatch();
     }

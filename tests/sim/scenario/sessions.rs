@@ -195,6 +195,26 @@ fn an_address_has_at_most_max_client_cnxns_connections() {
     });
 }
 
+/// Regression: the leader's reply to the resume overtook the commits that waited for room on the link. The follower then answered
+/// a request with the result of an older one.
+#[test]
+fn a_follower_that_is_behind_completes_a_resume_after_the_previous_connections_writes() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, follower, _] = ensemble.roles();
+        let mut old = ensemble.session(leader);
+        ensemble.inject(Fault::SlowLink { from: leader, to: follower, extra_us: 20 * MILLI });
+        // Together, they exceed the link's buffers.
+        let writes = 20;
+        for _ in 0..writes {
+            old.set("/", &[7; 10_000], -1).expect("it serves");
+        }
+        let resume = Handshake { last_zxid_seen: 0, ..old.resume_handshake() };
+        let mut new = ensemble.handshake(follower, &resume).expect("the follower answers");
+        assert_eq!(new.exists("/", false).expect("the root exists").version, writes);
+    });
+}
+
 #[test]
 fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write() {
     for lines in [["forceSync=yes"], ["forceSync=no"]] {

@@ -3,7 +3,7 @@
 //! 1. A frontend receives the handshake (`frontend/handshake.rs`), and its replica checks it.
 //! 2. A learner asks its leader, with the packet REVALIDATE. A leader or a standalone server goes to the next step.
 //! 3. The leader gives the session to its new owner (`sessions.rs`), dismisses the old one, and orders a fence.
-//! 4. Once the fence is committed, the leader replies. `sessions/pending.rs` keeps the request until then.
+//! 4. Once the leader has sent the fence's commit to the learner, it replies. `sessions/pending.rs` keeps the reply until then.
 //! 5. The client's member completes the handshake when it has announced the fence.
 //!
 //! A leader rejects requests from a session's former member, but the next leader does not know who owned which session.
@@ -136,9 +136,24 @@ impl Requests<'_> {
         let may_be_superseded = self.is_superseded(resumption) || self.may_have_forgotten_resume(resumption);
         let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(link));
         let reply = Revalidated { link, resumption, is_valid };
-        if !self.fences().is_some_and(|fences| fences.delay(reply)) {
+        self.fences().expect("only a leader has learners").delay(reply);
+        self.answer_learners();
+    }
+
+    /// Sends the replies whose learners have been sent the commits of their fences.
+    ///
+    /// A learner that is behind receives its commits only as its link drains. If a reply overtook them, the result of a write of
+    /// the previous connection could answer a new request that has the same xid.
+    pub fn answer_learners(&mut self) {
+        while let Some(reply) = self.next_reply() {
             self.answer_learner(reply);
         }
+    }
+
+    fn next_reply(&mut self) -> Option<Revalidated> {
+        let Role::Leader(.., fences) = self.role else { return None };
+        let member = self.member.as_deref()?;
+        fences.release(|link| Some(member.learner(link)?.sent_commit))
     }
 
     /// Gives an open global session to `owner`, and orders a fence. Returns false if this server tracks no such session.
@@ -181,8 +196,9 @@ impl Requests<'_> {
         if own_cxid != Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT) && !self.role.leads() {
             self.clients.abandon(fence.session);
         }
-        while let Some(reply) = self.fences().and_then(|fences| fences.release(fence.zxid)) {
-            self.answer_learner(reply);
+        if let Some(fences) = self.fences() {
+            fences.on_announced(fence.zxid);
+            self.answer_learners();
         }
     }
 

@@ -1,6 +1,6 @@
 //! The sessions that are being resumed, on a leader and on a learner. `requests/resume.rs` has the protocol.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use ids::{SessionId, Zxid};
 use zab::message::LinkId;
@@ -33,6 +33,10 @@ pub struct Fences {
     last: Option<Zxid>,
     /// Replies that wait until the given fence is announced.
     replies: VecDeque<(Zxid, Revalidated)>,
+    /// The last fence that has been announced.
+    announced: Zxid,
+    /// For each learner, the replies that wait until it has been sent the commit of the given fence. No queue is empty.
+    unsent: BTreeMap<LinkId, VecDeque<(Zxid, Revalidated)>>,
     /// The fences of clients that resumed their own session, which the tree may not have yet.
     unapplied: VecDeque<(Zxid, SessionId)>,
 }
@@ -55,15 +59,40 @@ impl Fences {
         self.unapplied.iter().any(|(fence, resumed)| *resumed == session && *fence > seen)
     }
 
-    /// Keeps `reply` until all fences ordered so far are announced. Returns false if they already are.
-    pub fn delay(&mut self, reply: Revalidated) -> bool {
-        self.last.map(|fence| self.replies.push_back((fence, reply))).is_some()
+    /// Keeps `reply` until its learner has been sent the commits of all fences ordered so far.
+    pub fn delay(&mut self, reply: Revalidated) {
+        match self.last {
+            Some(fence) => self.replies.push_back((fence, reply)),
+            None => self.await_commit(reply),
+        }
     }
 
-    /// Takes the next reply that waits for `fence`, which is being announced.
-    pub fn release(&mut self, fence: Zxid) -> Option<Revalidated> {
+    /// Records that `fence` is being announced.
+    pub fn on_announced(&mut self, fence: Zxid) {
         self.last.take_if(|last| *last == fence);
-        self.replies.pop_front_if(|(zxid, _)| *zxid == fence).map(|(_, reply)| reply)
+        self.announced = fence;
+        while let Some((_, reply)) = self.replies.pop_front_if(|(zxid, _)| *zxid == fence) {
+            self.await_commit(reply);
+        }
+    }
+
+    /// Whether a reply waits for a learner that is behind.
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if that is closed.
+    pub fn release(&mut self, sent_commit: impl Fn(LinkId) -> Option<Zxid>) -> Option<Revalidated> {
+        let reply = self.unsent.iter_mut().find_map(|(link, replies)| {
+            let (_, reply) = replies.pop_front_if(|(fence, _)| Some(*fence) <= sent_commit(*link))?;
+            Some(reply)
+        });
+        self.unsent.retain(|link, replies| !replies.is_empty() && sent_commit(*link).is_some());
+        reply
+    }
+
+    fn await_commit(&mut self, reply: Revalidated) {
+        self.unsent.entry(reply.link).or_default().push_back((self.announced, reply));
     }
 }
 
