@@ -30,6 +30,8 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const WAIT_MAX: Micros = SECOND;
 /// The longest time for which a proxy may let it wait while it hides a fault.
 const SEAMLESS_WAIT_MAX: Micros = 2 * SECOND;
+/// The time for which a member waits for another member's reply to an operator's request.
+const CONTROL_TIMEOUT: Micros = 3 * SECOND;
 /// The most time between a proxy's decision to move a session and its handshake, apart from the network's latency.
 const DIAL_TIME: Micros = 50 * MILLI;
 /// The length from which a path counts towards the limit on watches. Only a visitor that leaks watches has such paths.
@@ -259,6 +261,9 @@ impl Connection {
     pub fn check_progress(&self, facts: Facts<'_>) -> Result<(), String> {
         let waiting_since = self.pending.front().map(|pending| pending.sent_at).or(self.closing_since);
         let Some(since) = waiting_since.map(|since| since.max(self.received_at)) else { return Ok(()) };
+        // That other member may have failed.
+        let is_control = self.pending.front().is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
+        let since = if is_control { since + CONTROL_TIMEOUT } else { since };
         let Facts { now, rules, .. } = facts;
         let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
         let is_overdue = if rules.is_seamless && self.route.server.is_none() {

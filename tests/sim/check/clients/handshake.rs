@@ -15,6 +15,9 @@ use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 
+/// A handshake that a proxy answers within this time is taken to have reached only one member.
+const PROMPT_ANSWER_TIME: Micros = 100 * MILLI;
+
 /// The shortest and the longest session timeout, in ticks.
 const TIMEOUT_TICKS: (Micros, Micros) = (2, 20);
 
@@ -66,7 +69,7 @@ impl Attempt {
         let describe = |problem| format!("{problem}: {self:x?} gets {response:x?}");
         let mut resumed =
             sessions.get_mut(&self.handshake.session).filter(|it| it.password == Some(self.handshake.password));
-        if let Some(record) = &mut resumed {
+        if let Some(record) = resumed.as_mut().filter(|_| !self.may_be_repeated(route, facts)) {
             record.open_attempts.pop();
         }
         if response.session_id == 0 {
@@ -97,6 +100,12 @@ impl Attempt {
         // A new session may begin in a history that lacks what its client has seen.
         let seen = if is_read_only { self.handshake.seen } else { facts.history.last_upto(self.handshake.seen) };
         Ok(Some(Connection::new(route, session, seen, is_read_only, facts)))
+    }
+
+    /// Returns whether a proxy may have passed it to a second member, so that the first can still execute it.
+    fn may_be_repeated(&self, route: Route, Facts { now, rules, .. }: Facts<'_>) -> bool {
+        let is_slow = now > self.sent_at + PROMPT_ANSWER_TIME;
+        route.server.is_none() && is_slow && !rules.plan.is_undisturbed(rules.all_servers(), self.sent_at, now)
     }
 
     fn check_terms(&self, response: &ConnectResponse<'_>, facts: Facts<'_>) -> Result<(), &'static str> {

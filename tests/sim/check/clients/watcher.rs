@@ -246,10 +246,14 @@ impl Watcher {
         }
         let kinds = event.kind.one_shots();
         let mut changes = self.pending.iter().chain(history.triggers(self.seen, Zxid::MAX));
+        // The proxy keeps a watch that an unreadable event has ended.
+        let is_missed = |trigger: &Trigger| {
+            self.gap_of(trigger).is_some() || (!self.gaps.is_empty() && !self.confirmed.allow(&trigger.acl, acl::READ))
+        };
         let is_explained = match self.watches.strongest(&event.path, kinds) {
             Presence::Absent => false,
             Presence::Uncertain => true,
-            Presence::Certain => changes.any(|trigger| trigger.path == event.path && self.gap_of(trigger).is_some()),
+            Presence::Certain => changes.any(|trigger| trigger.path == event.path && is_missed(trigger)),
         };
         // A deletion is reported once for each list of setWatches that has the path.
         let may_be_other_watch = was_withheld || event.kind == EventKind::Deleted;
