@@ -194,7 +194,7 @@ impl Driver<'_> {
     pub fn end_turn(&mut self) {
         self.member.input(|peer, _, out| peer.flush(out));
         self.run_actions();
-        if matches!(self.role, Role::Leader(.., fences) if fences.has_unsent()) {
+        if matches!(self.role, Role::Leader(.., fences) if fences.has_replies()) {
             self.with_requests(|requests, _| requests.answer_learners());
         }
         self.member.connections.flush();

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use storage::mem::block_on;
 use storage::{Disk as _, MemDisk};
+use support::client::Handshake;
 use support::proxied::Proxied;
 use support::wire::{Writer, code, opcode};
 
@@ -11,7 +12,7 @@ use super::ensemble::{SYNC_LIMIT, Session, Settings, SimEnsemble};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;
-use sim::schedule::SECOND;
+use sim::schedule::{MILLI, SECOND};
 
 /// Room for 32 segments.
 const VOLUME: u64 = 2 << 20;
@@ -234,6 +235,27 @@ fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
         assert_version(&ensemble, WRITES);
         assert_eq!(ensemble.metric(follower, "zk_writes_refused"), 0);
         assert_eq!(ensemble.status()[follower].snapshots_adopted, 0, "the leader did not send its log");
+    });
+}
+
+/// Regression: without a fence, the leader's reply to the resume overtook the commits that waited for room on the link.
+#[test]
+fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk_is_full() {
+    for_seeds(SEEDS, |seed| {
+        let ensemble = SimEnsemble::start(seed, 3, Settings::default());
+        let [leader, follower, _] = ensemble.roles();
+        let mut old = session_with_data(&ensemble, leader, 1);
+        ensemble.inject(Fault::SlowLink { from: leader, to: follower, extra_us: 20 * MILLI });
+        // Together, they exceed the link's buffers.
+        for _ in 0..20 {
+            old.set("/v", &[7; VALUE_LEN], -1).expect("it serves");
+        }
+        ensemble.inject(Fault::FullDisk { node: leader });
+        assert!(overwrite(&mut old) < WRITES);
+        let committed = ensemble.tree(leader, |tree| tree.last_zxid());
+        let resume = Handshake { last_zxid_seen: 0, ..old.resume_handshake() };
+        ensemble.handshake(follower, &resume).expect("the follower answers");
+        assert!(ensemble.tree(follower, |tree| tree.last_zxid()) >= committed);
     });
 }
 

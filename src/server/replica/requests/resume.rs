@@ -83,12 +83,15 @@ impl Requests<'_> {
             Role::Leader(.., fences) => fences.last(),
             // A client that reconnects and syncs must see all writes of its previous connection that will ever be applied.
             // In an ensemble, the sync waits for them. A standalone server answers it at once, so the handshake waits.
-            Role::Standalone(_) => {
-                self.db.outstanding().iter().rfind(|it| it.txn.session == session).map(|it| it.txn.zxid)
-            }
+            Role::Standalone(_) => self.last_outstanding(session),
             Role::Looking(_) | Role::Learner(..) => None,
         };
         self.clients.sessions.grant_after(after, session, origin);
+    }
+
+    /// Returns the last transaction of `session` that is ordered, but not announced yet.
+    fn last_outstanding(&self, session: SessionId) -> Option<Zxid> {
+        self.db.outstanding().iter().rfind(|it| it.txn.session == session).map(|it| it.txn.zxid)
     }
 
     /// Advances a move's zxid to the start of the epoch, if this learner knows that the client has not resumed its session until then.
@@ -136,11 +139,14 @@ impl Requests<'_> {
         let may_be_superseded = self.is_superseded(resumption) || self.may_have_forgotten_resume(resumption);
         let is_valid = !may_be_superseded && self.change_owner(resumption, Owner::There(link));
         let reply = Revalidated { link, resumption, is_valid };
-        self.fences().expect("only a leader has learners").delay(reply);
+        // Without a fence, the writes of the previous connection must still precede the reply.
+        let committed = self.member.as_ref().expect("only a member has learners").peer().history().committed();
+        let last_write = self.last_outstanding(resumption.session).unwrap_or(committed);
+        self.fences().expect("only a leader has learners").delay(reply, last_write.max(committed));
         self.answer_learners();
     }
 
-    /// Sends the replies whose learners have been sent the commits of their fences.
+    /// Sends the replies whose learners have been sent the commits that they wait for.
     ///
     /// A learner that is behind receives its commits only as its link drains. If a reply overtook them, the result of a write of
     /// the previous connection could answer a new request that has the same xid.
@@ -189,8 +195,7 @@ impl Requests<'_> {
         true
     }
 
-    /// Handles a fence that is about to be announced. The session's former member closes its connection, and the leader
-    /// sends the replies that waited for the fence.
+    /// Handles a fence that is about to be announced. The session's former member closes its connection.
     pub(super) fn on_fence(&mut self, fence: &Txn) {
         let own_cxid = self.member.as_ref().map(|member| fence_cxid(member.me()));
         if own_cxid != Some(fence.cxid.to_i32() & !FENCE_MOVE_BIT) && !self.role.leads() {
@@ -198,7 +203,6 @@ impl Requests<'_> {
         }
         if let Some(fences) = self.fences() {
             fences.on_announced(fence.zxid);
-            self.answer_learners();
         }
     }
 

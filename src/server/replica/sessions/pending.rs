@@ -26,17 +26,13 @@ pub struct Revalidated {
     pub is_valid: bool,
 }
 
-/// A leader's recent fences. Each queue has at most one entry per connecting client, oldest first.
+/// A leader's recent fences, and its replies that wait for commits. Each queue has at most one entry per handshake, oldest first.
 #[derive(Debug, Default)]
 pub struct Fences {
     /// The last fence that was ordered and is not announced yet.
     last: Option<Zxid>,
-    /// Replies that wait until the given fence is announced.
-    replies: VecDeque<(Zxid, Revalidated)>,
-    /// The last fence that has been announced.
-    announced: Zxid,
-    /// For each learner, the replies that wait until it has been sent the commit of the given fence. No queue is empty.
-    unsent: BTreeMap<LinkId, VecDeque<(Zxid, Revalidated)>>,
+    /// For each learner, the replies that wait until it has been sent the given commit. No queue is empty.
+    replies: BTreeMap<LinkId, VecDeque<(Zxid, Revalidated)>>,
     /// The fences of clients that resumed their own session, which the tree may not have yet.
     unapplied: VecDeque<(Zxid, SessionId)>,
 }
@@ -59,40 +55,29 @@ impl Fences {
         self.unapplied.iter().any(|(fence, resumed)| *resumed == session && *fence > seen)
     }
 
-    /// Keeps `reply` until its learner has been sent the commits of all fences ordered so far.
-    pub fn delay(&mut self, reply: Revalidated) {
-        match self.last {
-            Some(fence) => self.replies.push_back((fence, reply)),
-            None => self.await_commit(reply),
-        }
-    }
-
     /// Records that `fence` is being announced.
     pub fn on_announced(&mut self, fence: Zxid) {
         self.last.take_if(|last| *last == fence);
-        self.announced = fence;
-        while let Some((_, reply)) = self.replies.pop_front_if(|(zxid, _)| *zxid == fence) {
-            self.await_commit(reply);
-        }
     }
 
-    /// Whether a reply waits for a learner that is behind.
-    pub fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+    /// Keeps `reply` until its learner has been sent the commits up to `zxid`, and those of all fences ordered so far.
+    pub fn delay(&mut self, reply: Revalidated, zxid: Zxid) {
+        let awaited = zxid.max(self.last.unwrap_or_default());
+        self.replies.entry(reply.link).or_default().push_back((awaited, reply));
+    }
+
+    pub fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
     }
 
     /// Takes the next reply that may be sent. `sent_commit` returns the last commit sent on a link, or `None` if that is closed.
     pub fn release(&mut self, sent_commit: impl Fn(LinkId) -> Option<Zxid>) -> Option<Revalidated> {
-        let reply = self.unsent.iter_mut().find_map(|(link, replies)| {
-            let (_, reply) = replies.pop_front_if(|(fence, _)| Some(*fence) <= sent_commit(*link))?;
+        let reply = self.replies.iter_mut().find_map(|(link, replies)| {
+            let (_, reply) = replies.pop_front_if(|(awaited, _)| Some(*awaited) <= sent_commit(*link))?;
             Some(reply)
         });
-        self.unsent.retain(|link, replies| !replies.is_empty() && sent_commit(*link).is_some());
+        self.replies.retain(|link, replies| !replies.is_empty() && sent_commit(*link).is_some());
         reply
-    }
-
-    fn await_commit(&mut self, reply: Revalidated) {
-        self.unsent.entry(reply.link).or_default().push_back((self.announced, reply));
     }
 }
 
