@@ -1,6 +1,7 @@
 //! Tests of a follower with one client while its leader is replaced. The test sends the packets of both leaders.
 
 use tree::txn::Txn;
+use zab::message::Hello;
 use zab::origin::HeldData;
 use zab::vote::{NOTIFICATION_VERSION, Notification, PeerState, Vote};
 
@@ -445,14 +446,35 @@ fn a_handshake_waits_for_the_writes_that_a_zookeeper_leader_has_accepted() {
 #[test]
 fn a_move_is_refused_if_the_client_resumes_its_session_while_the_reply_waits() {
     let (mut bench, socket, link) = (leader(LocalSessions::Never), SocketId::accepted(9), LinkId(8));
+    admit_learner(&mut bench, socket, link);
     bench.request(LinkId(7), OpCode::CreateSession);
-    bench.member().connections.add(socket, link, Direction::FromLearner, "follower".into());
     let resumption =
         Resumption { session: SESSION, timeout_ms: TIMEOUT_MS, moved_after: Some(bench.replica.db.prepared()) };
     bench.handler().on_revalidate(link, resumption);
     bench.attach(1);
-    let replies = bench.packets_to(socket, Direction::FromLeader);
+    let mut replies = bench.packets_to(socket, Direction::FromLeader);
+    replies.retain(|packet| matches!(packet, PeerPacket::Revalidated { .. }));
     assert!(matches!(replies[..], [PeerPacket::Revalidated { is_valid: false, .. }]), "{replies:?}");
+}
+
+/// Lets an empty learner join a leader that has no transactions yet.
+fn admit_learner(bench: &mut Harness, socket: SocketId, link: LinkId) {
+    bench.member().connections.add(socket, link, Direction::FromLearner, "follower".into());
+    let epoch = bench.member().peer().epochs().current;
+    let hello = Hello {
+        sid: Sid::new(2),
+        is_observer: false,
+        accepted_epoch: Epoch::default(),
+        config_version: 0,
+        is_ringkeeper: true,
+        origin: None,
+    };
+    let promise = Packet::AckEpoch { last: Zxid::ZERO, current_epoch: Some(Epoch::default()) };
+    for packet in [Packet::Hello(hello), promise, Packet::Ack { zxid: Zxid::new(epoch, 0) }] {
+        bench.member().input(|peer, now, out| peer.on_packet(link, packet, now, out));
+        bench.settle();
+    }
+    assert!(bench.member().is_serving(link));
 }
 
 #[test]
