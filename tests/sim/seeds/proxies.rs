@@ -53,9 +53,10 @@ fn a_repeated_write_is_found() {
     is_found(ProxyBug::RepeatsWrites, Profile::Rolling, 17, &["session order", "exactly once"]);
 }
 
+/// Without the sync, these seeds failed while a learner could complete the handshake before it had the session's writes.
 #[test]
-fn a_move_without_a_sync_is_found() {
-    is_found(ProxyBug::SkipsSync, Profile::Failovers, 109, &["session order", "exactly once", "going back"]);
+fn a_move_between_ringkeeper_members_does_not_depend_on_its_sync() {
+    assert_passes(&ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync)), [103, 106, 200]);
 }
 
 #[test]
