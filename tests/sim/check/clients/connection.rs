@@ -261,10 +261,11 @@ impl Connection {
     pub fn check_progress(&self, facts: Facts<'_>) -> Result<(), String> {
         let waiting_since = self.pending.front().map(|pending| pending.sent_at).or(self.closing_since);
         let Some(since) = waiting_since.map(|since| since.max(self.received_at)) else { return Ok(()) };
-        // That other member may have failed.
-        let is_control = self.pending.front().is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
-        let since = if is_control { since + CONTROL_TIMEOUT } else { since };
         let Facts { now, rules, .. } = facts;
+        // An operator's request may wait for another member, which a fault has made unreachable.
+        let is_control = self.pending.front().is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
+        let may_wait_for_member = is_control && !rules.plan.faults.is_empty();
+        let since = if may_wait_for_member { since + CONTROL_TIMEOUT } else { since };
         let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
         let is_overdue = if rules.is_seamless && self.route.server.is_none() {
             now > since + SEAMLESS_WAIT_MAX
