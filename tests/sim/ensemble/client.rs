@@ -36,16 +36,12 @@ const READER_PERCENT: usize = 25;
 const REPLIES_TO_FINISH: usize = 5;
 /// The timeout for connecting and completing the handshake.
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
-/// The percentage of requests that are reconfigurations, if membership is dynamic.
-const RECONFIG_PERCENT: usize = 7;
 /// The percentage of faults shortly before which a client takes a step, and the longest time before them.
 const RUSH_PERCENT: usize = 60;
 const RUSH_LEAD_MAX: Micros = 2 * MILLI;
 /// The percentage of such steps that end with a close of the session, and with a reconnect.
 const RUSH_CLOSE_PERCENT: usize = 15;
 const RUSH_RECONNECT_PERCENT: usize = 20;
-/// The percentage that begin with a reconfig, if membership is dynamic.
-const RUSH_RECONFIG_PERCENT: usize = 40;
 /// The percentage of closes after which a client that ever reconnects tries to resume the session.
 const RESUME_AFTER_CLOSE_PERCENT: usize = 30;
 /// The tokens of the timers for an ordinary step, and for one just before a fault.
@@ -239,7 +235,7 @@ impl Client {
         if !is_connected || self.is_closing() || context.steady() < self.sleeps_until {
             return;
         }
-        if self.setup.operator.is_some() && context.random().chance(RUSH_RECONFIG_PERCENT) {
+        if self.setup.operator.is_some() && context.random().chance(self.setup.workload.rush_reconfig_percent) {
             self.send(workload::add_last_server(self.setup.servers), context);
         }
         self.send_burst(context);
@@ -313,7 +309,7 @@ impl Client {
             self.requests.choose_of(random.pick(&[Kind::Sync, Kind::Read]))
         } else if random.chance(self.setup.workload.audit_percent) {
             self.watches.choose_audit(random).filter(|_| random.chance(80)).unwrap_or(Request::WhoAmI)
-        } else if may_reconfigure && random.chance(RECONFIG_PERCENT) {
+        } else if may_reconfigure && random.chance(self.setup.workload.reconfig_percent) {
             workload::choose_reconfig(self.setup.servers, random)
         } else {
             self.requests.choose()

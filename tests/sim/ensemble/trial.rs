@@ -10,11 +10,11 @@ use zab::config::EnsembleConfig;
 use super::checker::EnsembleChecker;
 use super::client::workload::Workload;
 use super::deployment::Deployment;
+use super::directed::DirectedRun;
 use super::extra_faults::{DamageStyle, corrupt_trees, delay_joiners, replace_observers, restart_all, wipe};
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
 use crate::check::progress::STEADY;
-use crate::disk::Calls;
 use crate::faults::leader::LeaderFault;
 use crate::faults::{Fault, FaultPlan, PlanLimits, Profile};
 use crate::network::NetworkQuality;
@@ -209,6 +209,9 @@ impl Trial for EnsembleTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
         let draw = self.draw(&mut random);
+        if let Some(run) = DirectedRun::of(self.profile, seed, &draw) {
+            return run.plan(&mut random, &draw);
+        }
         let mut plan = self.draw_plan(&mut random, &draw);
         if let Some(style) = DamageStyle::of(self.profile, seed) {
             style.plan(&mut random, &mut plan, &draw);
@@ -243,6 +246,15 @@ impl Trial for ServerBugTrial {
 impl EnsembleTrial {
     /// Runs one seed with these parameters, and with the features that only clients without proxies or recipes use.
     pub(super) fn play_with(&self, mut params: RunParams, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
+        match DirectedRun::of(self.profile, seed, &params) {
+            Some(run) => run.prepare(&mut params.setup),
+            None => self.draw_features(&mut params, seed, &plan),
+        }
+        let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), ());
+        Outcome { result: checker.run(&mut world), trace: world.into_trace() }
+    }
+
+    fn draw_features(&self, params: &mut RunParams, seed: u64, plan: &FaultPlan) {
         // Only there does a member have time to heal before the next one fails.
         params.setup.divergence_percent = if self.profile == Profile::Rolling { 50 } else { 0 };
         params.setup.damaged = plan.damaged_disks(Micros::MAX);
@@ -259,16 +271,10 @@ impl EnsembleTrial {
             params.setup.deployment.segment_kib = 64;
             params.setup.workload.large_writer_percent = 100;
             params.setup.workload.eager_percent = 40;
-            // A leader's lost proposals must fill a segment.
-            if plan.has(fails_removal_in_truncation) && random.chance(70) {
-                params.setup.workload.write_only();
-            }
         }
         if random.chance(20) && !sets_files_aside && self.profile != Profile::Lasting {
             features::limit_volume(random, &mut params.setup.deployment);
         }
-        let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), ());
-        Outcome { result: checker.run(&mut world), trace: world.into_trace() }
     }
 }
 
@@ -280,8 +286,4 @@ fn needs_large_writes(fault: &Fault) -> bool {
         Fault::FullDisk { .. }
             | Fault::OnLeader { fault: CrashInTruncation(_) | FailingTruncation(_) | SlowLink(..), .. }
     )
-}
-
-fn fails_removal_in_truncation(fault: &Fault) -> bool {
-    matches!(fault, Fault::OnLeader { fault: LeaderFault::FailingTruncation(Calls::Removals), .. })
 }

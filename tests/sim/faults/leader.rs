@@ -2,6 +2,8 @@
 //!
 //! A random fault seldom leaves a leader with proposals that no other member has. Only then must a log be truncated.
 
+use std::ops::Range;
+
 use support::random::Random;
 
 use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
@@ -106,37 +108,48 @@ pub(super) fn lose_proposals(random: &mut Random, shape: &PlanLimits) -> Vec<Pla
 
 /// Generates the faults with which a leader loses many proposals, and meets a fault when it drops their segments.
 pub(super) fn lose_segments(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let on_leader = |fault| Fault::OnLeader { servers: shape.servers, fault };
     let begin = shape.span / 8 + random.bits() % (shape.span / 8);
-    let fails_at = begin + MUTED.0 + MUTED.1;
-    let end = fails_at + DOWN_MAX;
     let count = random.below(TRUNCATION_OPERATIONS) as u64;
     let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
     let in_truncation = random.pick(&[LeaderFault::FailingTruncation(calls), LeaderFault::CrashInTruncation(count)]);
+    disturb_truncation(shape.servers, begin..shape.span, in_truncation)
+}
+
+/// Generates the faults with which a leader loses its proposals from the start of `within`, and then meets `in_truncation`.
+pub fn disturb_truncation(servers: usize, within: Range<Micros>, in_truncation: LeaderFault) -> Vec<PlannedFault> {
+    let on_leader = |fault| Fault::OnLeader { servers, fault };
+    let begin = within.start;
+    let fails_at = begin + MUTED.0 + MUTED.1;
+    let end = fails_at + DOWN_MAX;
     vec![
         PlannedFault { begin, end, fault: on_leader(LeaderFault::Muted(None)) },
         PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
-        PlannedFault { begin, end: shape.span, fault: on_leader(in_truncation) },
+        PlannedFault { begin, end: within.end, fault: on_leader(in_truncation) },
     ]
 }
 
 /// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the others.
 pub(super) fn favour_learner(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let on_leader = |fault| Fault::OnLeader { servers: shape.servers, fault };
     let begin = shape.span / 8 + random.bits() % (shape.span / 4);
-    let muted_at = begin + shape.span / 8;
-    let fails_at = muted_at + MUTED.0 + random.bits() % MUTED.1;
-    let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(shape.span);
-    // Clients try to add this one just before a fault.
-    let favoured = shape.servers - 1;
-    let mut faults = vec![
-        PlannedFault { begin: muted_at, end, fault: on_leader(LeaderFault::Isolated(favoured)) },
-        PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
-    ];
+    let isolated_at = begin + shape.span / 8;
+    let mut faults = favour_last_server(random, shape.servers, isolated_at..shape.span);
     for node in 0..shape.servers {
-        faults.push(PlannedFault { begin, end: muted_at, fault: Fault::SlowDisk { node, times: 512 } });
+        faults.push(PlannedFault { begin, end: isolated_at, fault: Fault::SlowDisk { node, times: 512 } });
     }
     faults
+}
+
+/// Generates the faults with which a leader reaches only the last server from the start of `within`, and then crashes.
+///
+/// Clients try to add that server just before a fault.
+pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Micros>) -> Vec<PlannedFault> {
+    let on_leader = |fault| Fault::OnLeader { servers, fault };
+    let fails_at = within.start + MUTED.0 + random.bits() % MUTED.1;
+    let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(within.end);
+    vec![
+        PlannedFault { begin: within.start, end, fault: on_leader(LeaderFault::Isolated(servers - 1)) },
+        PlannedFault { begin: fails_at, end, fault: on_leader(LeaderFault::Crash(Crash::Process)) },
+    ]
 }
 
 /// Generates a slow link, on which a learner falls behind the commits.

@@ -36,6 +36,10 @@ pub struct Workload {
     pub are_in_step: bool,
     /// The percentage of steps in which a client moves to another server.
     pub reconnect_percent: usize,
+    /// The percentage of requests that are reconfigs, if membership is dynamic.
+    pub reconfig_percent: usize,
+    /// The percentage of steps just before a fault that begin with a reconfig, if membership is dynamic.
+    pub rush_reconfig_percent: usize,
     /// The percentage of resumes that request another session timeout.
     pub renegotiation_percent: usize,
     /// The percentage of requests that ask whether the server has one of the client's watches, or its identities.
@@ -99,6 +103,8 @@ impl Default for Workload {
     fn default() -> Workload {
         Workload {
             focus: Focus::Everything,
+            reconfig_percent: 7,
+            rush_reconfig_percent: 40,
             renegotiation_percent: 0,
             audit_percent: 0,
             locality_percent: 0,
@@ -169,8 +175,8 @@ impl Workload {
         workload
     }
 
-    /// Makes the clients send only writes, in quick succession. A write after a read would wait for the earlier writes.
-    pub fn write_only(&mut self) {
+    /// Makes the clients send only writes, many at a time. A write after a read would wait for the earlier writes.
+    pub fn pipeline_writes(&mut self) {
         self.request_weights = [0; KINDS.len()];
         self.request_weights[Kind::Create as usize] = 1;
         self.request_weights[Kind::SetData as usize] = 4;

@@ -1,0 +1,101 @@
+//! Directed runs: a few seeds have one sequence of faults and a workload that suits it, and nothing else.
+//!
+//! Each reaches a branch that independent choices reach about once in 20,000 seeds. The seed still chooses the members, the
+//! requests and the timing.
+
+use support::random::Random;
+
+use super::Setup;
+use super::extra_faults::restart_all;
+use super::trial::RunParams;
+use crate::disk::Calls;
+use crate::faults::leader::{self, LeaderFault};
+use crate::faults::{FaultPlan, Profile};
+use crate::schedule::{MILLI, Micros};
+
+/// The time before the first fault, in which a leader is elected and the clients connect.
+const WARM_UP: Micros = 700 * MILLI;
+/// The time in which a leader fails, is replaced and returns.
+const ROUND: Micros = 1300 * MILLI;
+/// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next segment.
+const LOSSES: u64 = 5;
+/// A session timeout that outlasts an election.
+const TIMEOUT_MIN_MS: i32 = 3000;
+/// Disks that are slower by this factor cannot commit a request that is sent just before a fault.
+const DISK_SLOWNESS: u64 = 40;
+
+/// What a directed run aims at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectedRun {
+    /// Leaders lose proposals, cannot remove the segments that they truncate, and restart.
+    LostSegments,
+    /// A leader crashes during a reconfig, and the server that it adds has the longest log.
+    JoinerAhead,
+}
+
+impl DirectedRun {
+    /// Returns the aim of a run, if it is directed.
+    pub fn of(profile: Profile, seed: u64, params: &RunParams) -> Option<DirectedRun> {
+        let voters = params.setup.servers - params.observers - params.joiners;
+        let (run, percent) = match profile {
+            Profile::Crashes | Profile::Disks if voters >= 3 => (DirectedRun::LostSegments, 10),
+            Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, 35),
+            _ => return None,
+        };
+        Random::new(seed.rotate_left(16)).chance(percent).then_some(run)
+    }
+
+    /// Draws all faults of the run.
+    pub fn plan(self, random: &mut Random, params: &RunParams) -> FaultPlan {
+        let mut plan = match self {
+            DirectedRun::LostSegments => lose_segments(random, params),
+            DirectedRun::JoinerAhead => {
+                let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..WARM_UP + ROUND);
+                FaultPlan { faults, quiet_from: WARM_UP + ROUND }
+            }
+        };
+        plan.faults.sort_by_key(|planned| planned.begin);
+        plan
+    }
+
+    /// Lets clients stay connected and pipeline writes, and lets the leader propose them all.
+    pub fn prepare(self, setup: &mut Setup) {
+        let Setup { deployment, workload, .. } = setup;
+        deployment.set("globalOutstandingLimit=1000");
+        deployment.set("testingonly.initialZxid=0");
+        workload.pipeline_writes();
+        workload.think_time_max = 100 * MILLI;
+        workload.timeout_min_ms = TIMEOUT_MIN_MS;
+        workload.reconnect_percent = 0;
+        workload.nap_permille = 0;
+        match self {
+            DirectedRun::LostSegments => {
+                deployment.segment_kib = 64;
+                // Recovery reads only the segments after the newest snapshot.
+                deployment.set("snapCount=100000");
+                workload.large_writer_percent = 100;
+                // A write that fails is small in the log.
+                workload.path_weights = [1, 0, 0];
+                workload.flat_paths = 3;
+                workload.locality_percent = 0;
+                workload.acl_percent = 0;
+            }
+            DirectedRun::JoinerAhead => {
+                deployment.disk_slowness = DISK_SLOWNESS;
+                workload.reconfig_percent = 0;
+                workload.rush_reconfig_percent = 100;
+            }
+        }
+    }
+}
+
+fn lose_segments(random: &mut Random, params: &RunParams) -> FaultPlan {
+    let mut plan = FaultPlan { faults: Vec::new(), quiet_from: WARM_UP + LOSSES * ROUND };
+    for round in 0..LOSSES {
+        let within = WARM_UP + round * ROUND..plan.quiet_from;
+        let in_truncation = LeaderFault::FailingTruncation(Calls::Removals);
+        plan.faults.extend(leader::disturb_truncation(params.setup.servers, within, in_truncation));
+    }
+    restart_all(random, &mut plan, params);
+    plan
+}
