@@ -71,7 +71,7 @@ fn clients_at_the_limit_get_equal_shares() {
     assert!(replies.iter().all(|count| (85..=115).contains(count)), "{replies:?}");
 }
 
-/// Regression: as above. A client that pipelined kept all others from being served, and from connecting.
+/// Regression: a client that pipelined kept all others from being served, and from connecting.
 #[test]
 fn clients_at_the_throttle_get_equal_shares() {
     for limit in [1, 2, 10] {
