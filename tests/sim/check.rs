@@ -168,7 +168,6 @@ impl Checks {
             }
             CheckEvent::FoundDamage => self.on_damage(now, node)?,
             CheckEvent::Healed { needs_repair } => self.chores.on_healed(node, needs_repair, &self.rules)?,
-            CheckEvent::PostponesSnapshot => self.chores.on_postponed(node),
             CheckEvent::Needs(chore, is_needed) => self.chores.set(node, chore, is_needed, now, &self.rules),
             CheckEvent::Wiped => self.on_wiped(node),
             CheckEvent::Dialed => self.progress.count(now, node, Activity::Connection, 1)?,

@@ -50,6 +50,16 @@ const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
 /// The number of containers and TTL nodes checked before yielding to other tasks.
 const SWEEP_NODES: usize = 256;
 
+/// How an attempt to write a snapshot has ended.
+enum SnapshotAttempt {
+    /// It was written, or its tree is being replaced.
+    Finished,
+    /// A learner needs the tree for a transfer.
+    Interrupted,
+    /// The file could not be written, or the tree is corrupt.
+    Failed,
+}
+
 /// The shared state of the background tasks.
 pub struct Housekeeping<H> {
     /// The current configuration.
@@ -184,9 +194,7 @@ impl<H: Host> Housekeeping<H> {
                 self.snapshot_control.wait_until_due(u64::MAX, least).await;
             }
             is_worth_it = false;
-            while !self.take_snapshot().await {
-                self.snapshot_control.wait_before_retry().await;
-            }
+            self.take_snapshot().await;
             let hours = if let Purge::Hours(hours) = self.config().local.storage.retention.purge { hours } else { 0 };
             if runtime::since(purged) >= Duration::from_secs(3600 * u64::from(hours)) {
                 self.purge().await;
@@ -239,7 +247,19 @@ impl<H: Host> Housekeeping<H> {
         self.snapshot_control.request();
     }
 
-    async fn take_snapshot(&self) -> bool {
+    /// Attempts a snapshot until none is needed any more.
+    async fn take_snapshot(&self) {
+        loop {
+            match self.attempt_snapshot().await {
+                SnapshotAttempt::Finished => return,
+                // The next attempt begins when the transfer has ended.
+                SnapshotAttempt::Interrupted => {}
+                SnapshotAttempt::Failed => self.snapshot_control.wait_before_retry().await,
+            }
+        }
+    }
+
+    async fn attempt_snapshot(&self) -> SnapshotAttempt {
         self.snapshot_control.space.check().await;
         let work = self.snapshot_control.begin().await;
         // If the snapshot fails, these senders are dropped, which tells the requesters.
@@ -251,16 +271,16 @@ impl<H: Host> Housekeeping<H> {
         let head = match snapshots::write(H::disk(), &self.tree, &dir, &work).await {
             Ok(Some(head)) => head,
             Ok(None) if self.snapshot_control.is_lent() => {
-                tracing::info!("abandoned a snapshot to send one to a learner; retrying in {RETRY_DELAY:?}");
-                return false;
+                tracing::info!("abandoned a snapshot to send one to a learner; retrying after that");
+                return SnapshotAttempt::Interrupted;
             }
             Ok(None) => {
                 tracing::info!("abandoned a snapshot because the tree is about to be replaced");
-                return true;
+                return SnapshotAttempt::Finished;
             }
             Err(WriteError::CorruptTree) => {
                 self.discard_corrupt_tree();
-                return false;
+                return SnapshotAttempt::Failed;
             }
             Err(error) => {
                 tracing::error!(
@@ -268,7 +288,7 @@ impl<H: Host> Housekeeping<H> {
                          {RETRY_DELAY:?}",
                     with_cause(&error)
                 );
-                return false;
+                return SnapshotAttempt::Failed;
             }
         };
         let took = runtime::since(started);
@@ -279,7 +299,7 @@ impl<H: Host> Housekeeping<H> {
         let path = dir.join(storage::snapshot::name(head.zxid.to_u64()));
         // The requester may have timed out.
         wanted.into_iter().for_each(|answer| drop(answer.send(Some(path.clone()))));
-        true
+        SnapshotAttempt::Finished
     }
 
     /// Makes a member reload its tree from disk, and stops a standalone server, which reloads it at its next start.

@@ -182,7 +182,7 @@ impl SnapshotControl {
         self.due.notify();
     }
 
-    /// Makes a snapshot due now, however little log there is, and even if the last one was abandoned.
+    /// Makes a snapshot due now, however little log there is, and even if the last one has failed.
     pub(crate) fn request_for_space(&self) {
         if !self.space.is_wanted.replace(true) {
             self.request();

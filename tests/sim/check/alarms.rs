@@ -41,7 +41,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::ensemble::log_capture::{HEALED, POSTPONED};
+    use crate::ensemble::log_capture::HEALED;
 
     fn read_sources(dir: &Path, sources: &mut String) {
         for entry in dir.read_dir().unwrap() {
@@ -59,7 +59,7 @@ mod tests {
     fn the_product_has_every_message() {
         let mut sources = String::new();
         read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../src"), &mut sources);
-        for part in MISTAKES.iter().chain(&DAMAGE).chain(&DISK_FAILURES).chain(&[HEALED, POSTPONED]) {
+        for part in MISTAKES.iter().chain(&DAMAGE).chain(&DISK_FAILURES).chain(&[HEALED]) {
             assert!(sources.contains(part), "{part}");
         }
     }

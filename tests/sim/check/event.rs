@@ -81,8 +81,6 @@ pub enum CheckEvent {
     Recovered(Stored),
     /// A member has found at its start that its data is damaged.
     FoundDamage,
-    /// A leader has abandoned its snapshot for a learner's.
-    PostponesSnapshot,
     /// A server has logged that a restart does not need its damaged files any more.
     Healed {
         /// Whether it still does.

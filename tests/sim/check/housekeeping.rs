@@ -38,8 +38,6 @@ pub struct Chores {
     tree_bytes_max: u64,
     /// The servers that have healed their only damage.
     healed: NodeSet,
-    /// The servers whose next snapshot follows a pause that outlasts a run.
-    postponed: NodeSet,
 }
 
 impl Chores {
@@ -47,8 +45,7 @@ impl Chores {
     pub fn set(&mut self, member: NodeId, chore: Chore, is_needed: bool, now: Micros, rules: &Rules) {
         // Work that has failed is repeated only after a pause that outlasts a run, or after the next snapshot.
         let may_have_to_wait = rules.may_fill_disk || contains(rules.plan.failed_disks(now), member);
-        let is_postponed = chore == Chore::Snapshot && contains(self.postponed, member);
-        if is_needed && !may_have_to_wait && !is_postponed {
+        if is_needed && !may_have_to_wait {
             self.due.entry((member, chore)).or_insert(now);
         } else {
             self.due.remove(&(member, chore));
@@ -90,12 +87,6 @@ impl Chores {
         }
     }
 
-    /// Records that a leader has abandoned its snapshot for a learner's.
-    pub fn on_postponed(&mut self, member: NodeId) {
-        self.postponed |= 1 << member;
-        self.due.remove(&(member, Chore::Snapshot));
-    }
-
     /// Records a truncation, which may remove the snapshot that has healed a server's files.
     pub fn on_truncation(&mut self, member: NodeId) {
         self.healed &= !(1 << member);
@@ -115,7 +106,6 @@ impl Chores {
     /// Forgets the work of a server that has stopped.
     pub fn on_crash(&mut self, member: NodeId) {
         self.due.retain(|(other, _), _| *other != member);
-        self.postponed &= !(1 << member);
     }
 
     /// Returns whether a repair is outstanding.

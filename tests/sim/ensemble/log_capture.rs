@@ -13,11 +13,8 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
 /// The start of the line with which the scrubber reports that it has made the damaged files unnecessary.
 pub const HEALED: &str = "the damage is healed";
-/// The start of the line with which a leader reports that its next snapshot follows a pause.
-pub const POSTPONED: &str = "abandoned a snapshot to send one to a learner";
 
 thread_local! {
-    static HAS_POSTPONED: Cell<bool> = const { Cell::new(false) };
     static HAS_HEALED: Cell<bool> = const { Cell::new(false) };
     static LINES: Cell<u32> = const { Cell::new(0) };
     static ERRORS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -45,7 +42,6 @@ pub fn install() {
     LINES.set(0);
     ERRORS.take();
     HAS_HEALED.set(false);
-    HAS_POSTPONED.set(false);
 }
 
 /// Returns how many lines were logged at the default level since the last call.
@@ -61,11 +57,6 @@ pub fn take_errors() -> Vec<String> {
 /// Returns whether a server has logged [`HEALED`] since the last call.
 pub fn take_healed() -> bool {
     HAS_HEALED.take()
-}
-
-/// Returns whether a server has logged [`POSTPONED`] since the last call.
-pub fn take_postponed() -> bool {
-    HAS_POSTPONED.take()
 }
 
 /// Runs `act` and returns the lines that it logged.
@@ -99,8 +90,6 @@ impl<S: Subscriber> Layer<S> for LineCounter {
             ERRORS.with_borrow_mut(|errors| errors.push(message_of(event)));
         } else if event.metadata().target().ends_with("scrub") && message_of(event).starts_with(HEALED) {
             HAS_HEALED.set(true);
-        } else if event.metadata().target().ends_with("housekeeping") && message_of(event).starts_with(POSTPONED) {
-            HAS_POSTPONED.set(true);
         }
     }
 }

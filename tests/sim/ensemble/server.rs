@@ -237,9 +237,6 @@ impl Tap for Watch {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
         self.read_files(context);
         self.has_unusual_files = context.disk().take_has_failed();
-        if log_capture::take_postponed() {
-            context.report(Report::Check(CheckEvent::PostponesSnapshot));
-        }
         self.check_healed(context);
         self.inspect_files(context);
         self.count_files(context);
