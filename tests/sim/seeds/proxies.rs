@@ -53,9 +53,14 @@ fn a_repeated_write_is_found() {
     is_found(ProxyBug::RepeatsWrites, Profile::Rolling, 17, &["session order", "exactly once"]);
 }
 
+#[test]
+fn a_move_without_a_sync_is_found() {
+    is_found(ProxyBug::SkipsSync, Profile::Disks, 40, &["session order", "exactly once", "going back"]);
+}
+
 /// Without the sync, these seeds failed while a learner could complete the handshake before it had the session's writes.
 #[test]
-fn a_move_between_ringkeeper_members_does_not_depend_on_its_sync() {
+fn a_move_to_a_learner_waits_for_the_writes_of_its_session() {
     assert_passes(&ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync)), [103, 106, 200]);
 }
 

@@ -112,9 +112,21 @@ impl ProxyTrial {
             // With the small limits of a run, a member with a slow disk may not catch up before the next one fails.
             setup.deployment.disk_slowness = 1;
         }
+        if self.returns_to_leader(setup) {
+            setup.deployment.is_standalone = false;
+            setup.deployment.limits.result_buffer_bytes_max = RING_BYTES_MAX;
+            setup.deployment.set("globalOutstandingLimit=3");
+            setup.workload.pipeline_writes();
+            setup.workload.timeout_min_ms = 4000;
+        }
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)
+    }
+
+    /// Returns whether the run is set up for `SkipsSync`, which shows only if a session with queued writes returns to a slow leader.
+    fn returns_to_leader(&self, setup: &Setup) -> bool {
+        self.bug == Some(ProxyBug::SkipsSync) && setup.servers == 1
     }
 
     /// Adds the statistics of a run's proxies to the totals, and returns their sum.
@@ -166,6 +178,10 @@ impl Trial for ProxyTrial {
                 let proxy = proxies.nodes.start + random.below(PROXIES);
                 plan.faults.push(proxy_fault(&mut random, proxy, &params));
             }
+        }
+        if self.returns_to_leader(&params.setup) {
+            let fault = Fault::SlowDisk { node: 0, times: 512 };
+            plan.faults = vec![PlannedFault { begin: params.span / 4, end: params.span, fault }];
         }
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
