@@ -163,8 +163,8 @@ impl Quorums {
             Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
             // What only those and the silent voters have was not committed, if they are no quorum.
             None => {
-                let counted = not_ahead | (promised & joiners);
-                list.has_quorum(counted & intact) && !list.has_quorum(!(not_ahead & intact))
+                let supporters = not_ahead | (promised & joiners);
+                list.has_quorum(supporters & intact) && !list.has_quorum(!(not_ahead & intact))
             }
         };
         if has_quorum {

@@ -1,4 +1,4 @@
-//! Directed runs: a few seeds have one sequence of faults and a workload that suits it, and nothing else.
+//! Directed runs: some seeds have one sequence of faults and a workload that suits it, and nothing else.
 //!
 //! Each reaches a branch that independent choices reach about once in 20,000 seeds. The seed still chooses the members, the
 //! requests and the timing.
@@ -13,6 +13,9 @@ use crate::faults::leader::{self, LeaderFault};
 use crate::faults::{FaultPlan, Profile};
 use crate::schedule::{MILLI, Micros};
 
+/// The percentage of the seeds with suitable members that each kind of run takes.
+const LOST_SEGMENTS_PERCENT: usize = 10;
+const JOINER_AHEAD_PERCENT: usize = 35;
 /// The time before the first fault, in which a leader is elected and the clients connect.
 const WARM_UP: Micros = 700 * MILLI;
 /// The time in which a leader fails, is replaced and returns.
@@ -24,7 +27,7 @@ const TIMEOUT_MIN_MS: i32 = 3000;
 /// Disks that are slower by this factor cannot commit a request that is sent just before a fault.
 const DISK_SLOWNESS: u64 = 40;
 
-/// What a directed run aims at.
+/// A kind of directed run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectedRun {
     /// Leaders lose proposals, cannot remove the segments that they truncate, and restart.
@@ -34,21 +37,22 @@ pub enum DirectedRun {
 }
 
 impl DirectedRun {
-    /// Returns the aim of a run, if it is directed.
+    /// Returns the kind of a run, if it is directed.
     pub fn of(profile: Profile, seed: u64, params: &RunParams) -> Option<DirectedRun> {
         let voters = params.setup.servers - params.observers - params.joiners;
         let (run, percent) = match profile {
-            Profile::Crashes | Profile::Disks if voters >= 3 => (DirectedRun::LostSegments, 10),
-            Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, 35),
+            Profile::Crashes | Profile::Disks if voters >= 3 => (DirectedRun::LostSegments, LOST_SEGMENTS_PERCENT),
+            Profile::Members if voters == 3 && params.joiners > 0 => (DirectedRun::JoinerAhead, JOINER_AHEAD_PERCENT),
             _ => return None,
         };
+        // A generator of its own keeps this choice independent of the seed's other choices.
         Random::new(seed.rotate_left(16)).chance(percent).then_some(run)
     }
 
     /// Draws all faults of the run.
     pub fn plan(self, random: &mut Random, params: &RunParams) -> FaultPlan {
         let mut plan = match self {
-            DirectedRun::LostSegments => lose_segments(random, params),
+            DirectedRun::LostSegments => fail_truncations(random, params),
             DirectedRun::JoinerAhead => {
                 let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..WARM_UP + ROUND);
                 FaultPlan { faults, quiet_from: WARM_UP + ROUND }
@@ -89,7 +93,7 @@ impl DirectedRun {
     }
 }
 
-fn lose_segments(random: &mut Random, params: &RunParams) -> FaultPlan {
+fn fail_truncations(random: &mut Random, params: &RunParams) -> FaultPlan {
     let mut plan = FaultPlan { faults: Vec::new(), quiet_from: WARM_UP + LOSSES * ROUND };
     for round in 0..LOSSES {
         let within = WARM_UP + round * ROUND..plan.quiet_from;

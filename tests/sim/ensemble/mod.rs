@@ -9,7 +9,7 @@
 //! - Proxies: [`proxied`] puts proxies between clients and servers.
 //! - Setup: [`trial`] derives the ensemble from a seed, with its optional [`features`] and its [`extra_faults`], and
 //!   [`operator`] manages member lists. [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
-//!   [`keeper`] adds ClickHouse Keeper's extensions. [`directed`] aims some seeds at rare branches.
+//!   [`keeper`] adds ClickHouse Keeper's extensions. [`directed`] leads some seeds to rare branches.
 //! - Checking: [`monitor`] and [`quorum_tap`] produce reports, and [`convert`] translates the server's types for them.
 //!   [`checker`] passes them to the checks. [`forger`] injects a bug that the checks must find.
 //!

@@ -8,6 +8,7 @@ use support::wire::code::UNIMPLEMENTED;
 
 use super::closures::Summary;
 use super::expiry::Contact;
+use super::handshake::timeout_max;
 use super::overdue;
 use super::replies::Reply;
 use super::watcher::{Event, Watcher};
@@ -264,7 +265,7 @@ impl Connection {
         let Facts { now, rules, .. } = facts;
         // An operator's request may wait for another member, which a fault has made unreachable.
         let is_control = self.pending.front().is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
-        let may_wait_for_member = is_control && !rules.plan.faults.is_empty();
+        let may_wait_for_member = is_control && rules.plan.faults.iter().any(|planned| planned.begin <= now);
         let since = if may_wait_for_member { since + CONTROL_TIMEOUT } else { since };
         let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
         let is_overdue = if rules.is_seamless && self.route.server.is_none() {
@@ -308,10 +309,11 @@ impl Connection {
     /// # Errors
     /// If it does.
     pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
-        // A local session ends as soon as its member reads the request to close it, so its client needs no other member.
+        // A local session ends as soon as its member reads the request to close it. Its connection then waits with those of other sessions.
         let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(|it| *it.request == Request::Close);
-        if !self.is_read_only && !has_ended {
-            overdue::check_leaderless(self.route, record.lifetime.granted_timeout(), facts)?;
+        let timeout = if has_ended { timeout_max(facts) } else { record.lifetime.granted_timeout() };
+        if !self.is_read_only {
+            overdue::check_leaderless(self.route, timeout, facts)?;
         }
         let Some(healthy_since) = facts.healthy_since() else { return Ok(()) };
         if record.lifetime.was_opened() || !overdue::is_unbroken(self.route, facts) {

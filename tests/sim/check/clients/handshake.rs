@@ -201,5 +201,10 @@ impl Attempt {
 /// Returns the timeout within the servers' limits that is nearest to the requested one.
 fn granted_timeout(handshake: &Handshake, facts: Facts<'_>) -> Micros {
     let tick = facts.rules.timing.tick;
-    (handshake.timeout_ms as Micros * MILLI).clamp(TIMEOUT_TICKS.0 * tick, TIMEOUT_TICKS.1 * tick)
+    (handshake.timeout_ms as Micros * MILLI).clamp(TIMEOUT_TICKS.0 * tick, timeout_max(facts))
+}
+
+/// Returns the longest session timeout that a server grants.
+pub fn timeout_max(facts: Facts<'_>) -> Micros {
+    TIMEOUT_TICKS.1 * facts.rules.timing.tick
 }

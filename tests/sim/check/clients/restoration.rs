@@ -93,8 +93,8 @@ impl<'a> Restoration<'a> {
             let stale = if self.is_proxied && !silent.is_empty() { Presence::Uncertain } else { Presence::Absent };
             // Like a client, it forgets all one-shot watches of a znode whose deletion any of them reports.
             let is_deleted = events.iter().any(|event| event.kind == EventKind::Deleted && event.path == *path);
-            let most = if self.is_proxied && is_deleted { Presence::Uncertain } else { Presence::Certain };
-            watches.add(path.clone(), *kind, presence_of(Outcome::Armed).max(stale).min(most));
+            let presence_max = if self.is_proxied && is_deleted { Presence::Uncertain } else { Presence::Certain };
+            watches.add(path.clone(), *kind, presence_of(Outcome::Armed).max(stale).min(presence_max));
             let presence = presence_of(Outcome::Withheld).min(if self.is_proxied {
                 Presence::Uncertain
             } else {

@@ -248,7 +248,8 @@ impl Watcher {
         let mut changes = self.pending.iter().chain(history.triggers(self.seen, Zxid::MAX));
         // The proxy keeps a watch that an unreadable event has ended.
         let is_missed = |trigger: &Trigger| {
-            self.gap_of(trigger).is_some() || (!self.gaps.is_empty() && !self.confirmed.allow(&trigger.acl, acl::READ))
+            let precedes_rewatch = self.gaps.iter().any(|(_, upto)| trigger.zxid <= *upto);
+            self.gap_of(trigger).is_some() || (precedes_rewatch && !self.confirmed.allow(&trigger.acl, acl::READ))
         };
         let is_explained = match self.watches.strongest(&event.path, kinds) {
             Presence::Absent => false,
