@@ -3,7 +3,7 @@
 //! 1. A frontend receives the handshake (`frontend/handshake.rs`), and its replica checks it.
 //! 2. A learner asks its leader, with the packet REVALIDATE. A leader or a standalone server goes to the next step.
 //! 3. The leader gives the session to its new owner (`sessions.rs`), dismisses the old one, and orders a fence.
-//! 4. Once the leader has sent the fence's commit to the learner, it replies. `sessions/pending.rs` keeps the reply until then.
+//! 4. The leader replies once it has sent the learner the commits of the fence, if any, and of the session's writes (`sessions/pending.rs`).
 //! 5. The client's member completes the handshake when it has announced the fence.
 //!
 //! A leader rejects requests from a session's former member, but the next leader does not know who owned which session.
