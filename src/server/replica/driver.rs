@@ -81,7 +81,7 @@ pub struct DriverState {
     /// Whether the member lists with which the peer started have been applied.
     has_started: bool,
     is_stopping: bool,
-    /// Whether it has left the ensemble for shutdown. It then handles no more packets, because its log is about to end.
+    /// Whether it has left the ensemble for shutdown. It then handles no more packets and begins no term, because its log is about to end.
     has_resigned: bool,
     first_counter: u32,
     tick_ms: i64,

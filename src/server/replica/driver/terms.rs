@@ -36,6 +36,10 @@ impl Driver<'_> {
     /// Begins the term once the tree has every transaction that was committed when this member joined the leader. It checks
     /// the tree, because the frontend may not have applied an announced transaction yet.
     pub fn begin_term_if_applied(&mut self) {
+        // A single voter elects itself again after it has resigned, but its log has ended.
+        if self.state.has_resigned {
+            return;
+        }
         let Role::Looking(looking) = self.role else { return };
         let applied = self.db.tree().borrow().last_zxid();
         let Some((_, is_paused)) = looking.joined().filter(|(committed, _)| *committed <= applied) else { return };
