@@ -29,6 +29,9 @@
 //! reachable. One then waits while the other already follows, just like two Java servers that receive the last vote at
 //! different times; the follower's connection retries outlast the wait. The wait is not skipped if the proposed leader
 //! is unreachable, or if any reachable voter runs Java, which lacks this shortcut.
+//!
+//! A server that cannot hear the best candidate may decide before the others have passed that vote on. It then starts a
+//! new round, which restarts their wait. After `PREMATURE_DECISIONS_MAX` such decisions it waits too, until it serves.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -54,6 +57,9 @@ const NON_VOTER_REPLIES_MAX: u32 = 1024;
 const NON_VOTER_WINDOW_MS: i64 = 1000;
 /// The maximum number of non-voting servers that are sent the election's result without asking again.
 const RESULT_WAITERS_MAX: usize = 256;
+
+/// After this many decisions for a winner that did not lead, a server no longer skips the final wait.
+const PREMATURE_DECISIONS_MAX: u32 = 3;
 
 /// Election timing and options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -169,6 +175,8 @@ pub struct Election {
     /// Whether this server still waits for voters that may have data. It votes, but joins only a leader that has a
     /// quorum without it.
     awaits_voters: bool,
+    /// How often this server has elected a winner that did not lead, since it last served.
+    premature_decisions: u32,
     /// While this server yields: its own history. It is no candidate, but votes for any that is not behind it.
     yields_with: Option<Candidacy>,
     /// The last notification from each voter between the end of a term and `start`.
@@ -216,6 +224,7 @@ impl Election {
             outcome: None,
             running: None,
             awaits_voters: false,
+            premature_decisions: 0,
             yields_with: None,
             early: BTreeMap::new(),
             unreachable: BTreeSet::new(),
@@ -385,6 +394,16 @@ impl Election {
     /// can only count equal votes.
     pub fn refresh_epoch(&mut self, epoch: Epoch) {
         self.current.epoch = epoch.to_u32().into();
+    }
+
+    /// Records that the winner has reported that it does not lead.
+    pub(crate) fn on_premature_decision(&mut self) {
+        self.premature_decisions = self.premature_decisions.saturating_add(1);
+    }
+
+    /// Records that this server serves, so that its next election may skip the final wait.
+    pub(crate) fn on_serving(&mut self) {
+        self.premature_decisions = 0;
     }
 
     /// Sets the data that this server reports, starting with the next notification.

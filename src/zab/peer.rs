@@ -545,6 +545,7 @@ impl Peer {
             _ => return,
         };
         self.election.refresh_epoch(epoch);
+        self.election.on_serving();
         self.founding.on_serving(epoch);
     }
 

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
 
-use super::{Election, ElectionAction, Outcome, RESULT_WAITERS_MAX, RunningElection};
+use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RESULT_WAITERS_MAX, RunningElection};
 use crate::origin::HeldData;
 use crate::vote::{ABSTAINING, CountedVote, Notification, PeerState, Vote};
 
@@ -169,7 +169,7 @@ impl Election {
     /// elect the leader that has just died.
     pub(super) fn decide_if_ready(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
         let mine = self.own_vote();
-        let is_unanimous = self.is_unanimous();
+        let skips_wait = self.premature_decisions < PREMATURE_DECISIONS_MAX && self.is_unanimous();
         let settle_ms = self.settings.settle_ms;
         let Some(running) = self.running.as_mut().filter(|_| self.electorate.is_voter(self.me)) else { return };
         if !self.electorate.is_quorum(|sid| running.received.get(&sid).is_some_and(|vote| vote.agrees(&mine))) {
@@ -177,7 +177,7 @@ impl Election {
             return;
         }
         let decide_at = *running.decide_at.get_or_insert(now.plus(settle_ms));
-        if !self.awaits_voters && (is_unanimous || now >= decide_at) {
+        if !self.awaits_voters && (skips_wait || now >= decide_at) {
             self.decide(self.proposal, out);
         }
     }

@@ -435,6 +435,29 @@ fn a_suspect_that_responds_is_waited_for_again() {
     assert_eq!(probe.receive(1, &from_ringkeeper(looking(vote(3, 1, 5), 1))).elected(), None);
 }
 
+/// Regression: such a server started a round every millisecond, and each restarted the final wait of the others.
+#[test]
+fn repeated_premature_decisions_bring_the_wait_back_until_the_server_serves() {
+    let (second, best) = (vote(2, 1, 5), vote(3, 1, 5));
+    let cut_off_from_best = || {
+        let mut probe = Probe::looking(1);
+        probe.election.on_suspect(sid(3), probe.now, &mut probe.out);
+        for _ in 0..PREMATURE_DECISIONS_MAX {
+            probe.election.on_premature_decision();
+        }
+        probe
+    };
+
+    let mut probe = cut_off_from_best();
+    assert_eq!(probe.receive(2, &from_ringkeeper(looking(second, 1))).elected(), None);
+    probe.receive(2, &from_ringkeeper(looking(best, 1)));
+    assert_eq!(probe.after(200).elected(), Some((3, 1)));
+
+    let mut probe = cut_off_from_best();
+    probe.election.on_serving();
+    assert_eq!(probe.receive(2, &from_ringkeeper(looking(second, 1))).elected(), Some((2, 1)));
+}
+
 #[test]
 fn one_java_voter_brings_the_wait_back() {
     let mut probe = Probe::looking(3);

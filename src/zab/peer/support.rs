@@ -118,6 +118,7 @@ impl Peer {
                         Probe::MemberYieldsToSuccessor.reach();
                         self.support.yielding.on_missed_handover();
                     }
+                    self.election.on_premature_decision();
                     let reason = "the elected member does not lead";
                     self.abandon_term(ZabEvent::LeftLeader { leader: from, reason }, now, out);
                 }

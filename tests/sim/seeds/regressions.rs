@@ -63,3 +63,15 @@ fn a_new_session_may_expire_if_its_client_still_presents_a_lost_zxid() {
 fn an_auth_packet_that_a_move_repeats_is_not_taken_for_the_first() {
     assert_passes(&ProxyTrial::new(Profile::Partitions, None), [51_200_092]);
 }
+
+/// A single voter elected itself again after its log had ended, and ordered a transaction.
+#[test]
+fn a_member_that_has_stopped_begins_no_term() {
+    assert_passes(&EnsembleTrial { profile: Profile::Crashes }, [320_761]);
+}
+
+/// It elected the second best candidate at once, again and again, and each new round restarted the others' final wait.
+#[test]
+fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
+    assert_passes(&EnsembleTrial { profile: Profile::Members }, [325_358]);
+}
