@@ -255,10 +255,13 @@ impl Clients {
         self.admissions.forget_handshakes();
     }
 
-    /// Forgets all sessions, because a new ensemble has replaced theirs.
+    /// Forgets the global sessions, because a new ensemble has replaced theirs. A member may still have its local ones.
     pub fn forget_sessions(&mut self) {
         self.streams.retain(|_, stream| !matches!(stream.phase, Phase::Served(_)));
-        self.sessions.clear();
+        self.sessions.retain(|_, record| !record.lifetime.was_opened());
+        for record in self.sessions.values_mut() {
+            record.conn = None;
+        }
         self.abandoned = Abandoned::default();
         self.admissions.forget_handshakes();
         self.ended.clear();
