@@ -1,7 +1,8 @@
 //! A handover that goes wrong costs little more than one that succeeds.
 
-use super::ensemble::{Settings, SimEnsemble};
+use super::ensemble::{Session, Settings, SimEnsemble};
 use super::{SEEDS, for_seeds};
+use sim::ensemble::server::STOPPED;
 use sim::faults::Fault;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
@@ -58,5 +59,22 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
         ensemble.terminate(LEADER);
         ensemble.wait_for("promise", |servers| servers[OTHER].promises > before);
         assert_eq!(ensemble.metric(OTHER, "zk_looking_count"), 1, "only the start needs an election");
+    });
+}
+
+/// Regression: it elected itself again after its log had ended, and ordered a fence. The check `shutdown` reports that.
+#[test]
+fn a_single_voter_that_has_stopped_resumes_no_session() {
+    for_seeds(SEEDS, |seed| {
+        for step in 0..12 {
+            let mut ensemble = SimEnsemble::start(seed, 1, Settings { observers: 1, ..Settings::default() });
+            let resume = ensemble.session(0).resume_handshake();
+            let connection = ensemble.connection(0);
+            ensemble.run_for(10 * MILLI);
+            ensemble.inject(Fault::Stop { node: 0 });
+            ensemble.run_for(step * MILLI / 2);
+            _ = Session::handshake_on(connection, &resume);
+            assert_eq!(ensemble.wait_for_exit(0), STOPPED);
+        }
     });
 }
