@@ -45,7 +45,7 @@ pub struct Operator {
     /// For each server whose list was edited to add it again: the version that was in effect then. An edit replaces the
     /// lists in the data.
     edited_at: BTreeMap<NodeId, u64>,
-    /// For each running server: the last configuration that it has received from a leader when that was already committed.
+    /// For each server: the last configuration that it has received from a leader when that was already committed.
     received: BTreeMap<NodeId, u64>,
     /// Whether a member has had other ports than its first ones.
     has_moved: bool,
@@ -97,11 +97,13 @@ impl Operator {
     /// Decides the configuration and data directory of a server that starts on `disk`.
     pub fn start(&mut self, node: NodeId, disk: &SimDisk, random: &mut Random) -> Start {
         let me = Sid::new(node as u64 + 1);
-        self.received.remove(&node);
         let file = self.files.get(&node).cloned();
         let was_removed = file.as_ref().is_some_and(|list| list.member(me).is_none());
         let is_replaced = was_removed && self.may_replace(node, me) && random.chance(self.replace_percent);
-        self.replaced[node] += u32::from(is_replaced);
+        if is_replaced {
+            self.replaced[node] += 1;
+            self.received.remove(&node);
+        }
         let data_dir = PathBuf::from(format!("/data{}", self.replaced[node]));
         let config = match file.filter(|_| !is_replaced) {
             Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.first[&node]),
