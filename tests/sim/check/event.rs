@@ -168,6 +168,8 @@ pub struct Txn {
     pub change: Change,
     /// Whether it is the refusal of a write from a connection that the session has left.
     pub is_late_write: bool,
+    /// Whether it records that the session has moved to another connection.
+    pub is_fence: bool,
     /// The digest of its encoding.
     pub payload: u64,
     /// The digest that the leader predicts for the tree. A failed write has none.

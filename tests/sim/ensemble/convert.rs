@@ -45,8 +45,9 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
         op => change(std::slice::from_ref(op)),
     };
     let stamp = Stamp { zxid: txn.zxid.to_u64(), time: txn.time, session: txn.session.to_i64() as Session };
-    let is_late_write = is_refused_as_moved(&txn.op) && !txn.is_fence();
-    event::Txn { stamp, change, is_late_write, payload: payload(txn), digest: txn.digest }
+    let is_fence = txn.is_fence();
+    let is_late_write = is_refused_as_moved(&txn.op) && !is_fence;
+    event::Txn { stamp, change, is_late_write, is_fence, payload: payload(txn), digest: txn.digest }
 }
 
 fn is_refused_as_moved(op: &TxnOp) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::closures::{CLOSE_TIME, Summary};
 use super::{Route, SessionRecord};
+use crate::check::history::Entry;
 use crate::check::{Facts, ms};
 use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
@@ -90,7 +91,7 @@ impl Admissions {
         served.iter().try_for_each(|summary| check_connections(summary, served, facts))
     }
 
-    /// Returns whether a fault, an election, a limit or a lag allows a server to close a connection without a session.
+    /// Returns whether a fault, an election, a limit, a lag or another resume allows a server to close a connection without a session.
     fn may_turn_away(&self, route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
         let Some(from) = healthy_since(route, at, facts).filter(|_| route.server.is_some()) else { return true };
@@ -100,6 +101,7 @@ impl Admissions {
         let may_have_too_many_sessions = (rules.service.sessions.is_some() && rules.service.has_local_sessions)
             || session_percents(0, from, at, facts).any(|percent| percent >= SESSION_PERCENT_MAX);
         may_be_behind
+            || is_contested(handshake.session, from, at, facts)
             || (handshake.session == 0 && may_have_too_many_sessions)
             || self.may_have_too_many_connections(route, from, at, facts)
     }
@@ -115,6 +117,13 @@ impl Admissions {
             self.dialed.values().filter(may_be_open).count() as u64 > limit
         })
     }
+}
+
+/// Returns whether two resumes of a session were ordered from `from` to `to`. The earlier one may then close the later connection.
+fn is_contested(session: Session, from: Micros, to: Micros, Facts { history, .. }: Facts<'_>) -> bool {
+    let is_own_fence = |entry: &&Entry| entry.txn.is_fence && entry.txn.stamp.session == session;
+    let is_meanwhile = |entry: &&Entry| (from..=to).contains(&entry.proposal.at);
+    history.between(0, Zxid::MAX).filter(is_own_fence).filter(is_meanwhile).count() > 1
 }
 
 /// Returns a time shortly before an attempt, if the ensemble was healthy from then until shortly after its end `at`.
