@@ -261,6 +261,7 @@ impl Clients {
         self.sessions.retain(|_, record| !record.lifetime.was_opened());
         for record in self.sessions.values_mut() {
             record.conn = None;
+            record.requests = RequestLog::default();
         }
         self.abandoned = Abandoned::default();
         self.admissions.forget_handshakes();
@@ -331,7 +332,7 @@ impl Clients {
                 let record = &self.sessions[&connection.session()];
                 self.ended.push(connection.summary(lost_at, record, rules));
             }
-            (Phase::Handshake(attempt), Some(at)) => self.admissions.on_unanswered(stream.route, attempt.handshake, at),
+            (Phase::Handshake(attempt), Some(at)) => self.admissions.on_unanswered(stream.route, attempt, at),
             _ => {}
         }
     }

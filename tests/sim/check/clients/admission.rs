@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::closures::{CLOSE_TIME, Summary};
+use super::handshake::Attempt;
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
 use crate::check::{Facts, ms};
@@ -21,7 +22,7 @@ pub struct Admissions {
     /// Every connection, with the time at which its client ended or lost it.
     dialed: BTreeMap<StreamId, (Route, Option<Micros>)>,
     /// Those whose handshake got no answer, each with the time of its end.
-    unanswered: Vec<(Route, Handshake, Micros)>,
+    unanswered: Vec<(Route, Attempt, Micros)>,
     /// Those that got a new session, each with the time.
     opened: Vec<(Route, Micros)>,
 }
@@ -40,8 +41,8 @@ impl Admissions {
     }
 
     /// Records that the other side has closed a connection, instead of answering its handshake.
-    pub fn on_unanswered(&mut self, route: Route, handshake: Handshake, now: Micros) {
-        self.unanswered.push((route, handshake, now));
+    pub fn on_unanswered(&mut self, route: Route, attempt: Attempt, now: Micros) {
+        self.unanswered.push((route, attempt, now));
     }
 
     /// Records that a connection has got a new session.
@@ -65,10 +66,14 @@ impl Admissions {
         sessions: &BTreeMap<Session, SessionRecord>,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        for (route, handshake, at) in &self.unanswered {
+        for (route, attempt, at) in &self.unanswered {
+            let handshake = &attempt.handshake;
             let may_be_ending =
                 sessions.get(&handshake.session).is_some_and(|it| it.lifetime.may_have_ended_at(*at, facts));
-            if !may_be_ending && !self.may_turn_away(*route, handshake, *at, facts) {
+            if !may_be_ending
+                && !self.may_turn_away(*route, handshake, *at, facts)
+                && !is_contested(attempt, *at, facts)
+            {
                 let Route { conn, client, .. } = route;
                 let at = ms(*at);
                 return Err(format!("admission: a healthy server has turned c{} of n{client} away at {at}", conn.0));
@@ -91,7 +96,7 @@ impl Admissions {
         served.iter().try_for_each(|summary| check_connections(summary, served, facts))
     }
 
-    /// Returns whether a fault, an election, a limit, a lag or another resume allows a server to close a connection without a session.
+    /// Returns whether a fault, an election, a limit or a lag allows a server to close a connection without a session.
     fn may_turn_away(&self, route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
         let Some(from) = healthy_since(route, at, facts).filter(|_| route.server.is_some()) else { return true };
@@ -101,7 +106,6 @@ impl Admissions {
         let may_have_too_many_sessions = (rules.service.sessions.is_some() && rules.service.has_local_sessions)
             || session_percents(0, from, at, facts).any(|percent| percent >= SESSION_PERCENT_MAX);
         may_be_behind
-            || is_contested(handshake.session, from, at, facts)
             || (handshake.session == 0 && may_have_too_many_sessions)
             || self.may_have_too_many_connections(route, from, at, facts)
     }
@@ -119,11 +123,11 @@ impl Admissions {
     }
 }
 
-/// Returns whether two resumes of a session were ordered from `from` to `to`. The earlier one may then close the later connection.
-fn is_contested(session: Session, from: Micros, to: Micros, Facts { history, .. }: Facts<'_>) -> bool {
-    let is_own_fence = |entry: &&Entry| entry.txn.is_fence && entry.txn.stamp.session == session;
-    let is_meanwhile = |entry: &&Entry| (from..=to).contains(&entry.proposal.at);
-    history.between(0, Zxid::MAX).filter(is_own_fence).filter(is_meanwhile).count() > 1
+/// Returns whether two resumes of its session were in flight before the time `at`. The earlier one may then close the later connection.
+fn is_contested(attempt: &Attempt, at: Micros, Facts { history, .. }: Facts<'_>) -> bool {
+    let is_own_fence = |entry: &&Entry| entry.txn.is_fence && entry.txn.stamp.session == attempt.handshake.session;
+    let later_fences = history.between(attempt.committed, Zxid::MAX).filter(is_own_fence);
+    later_fences.filter(|entry| entry.proposal.at <= at).count() > 1
 }
 
 /// Returns a time shortly before an attempt, if the ensemble was healthy from then until shortly after its end `at`.

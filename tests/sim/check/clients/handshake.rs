@@ -29,7 +29,7 @@ pub struct Attempt {
     /// When it was sent.
     pub sent_at: Micros,
     /// The last transaction that was committed at that time.
-    committed: Zxid,
+    pub committed: Zxid,
     /// The latest epoch that had a leader at that time.
     epoch: u32,
 }
