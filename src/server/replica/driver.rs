@@ -3,7 +3,8 @@
 //! `packets.rs` gives it the packets of other members, and `terms.rs` changes the role. The other files each own one
 //! part of the work. The driver uses only mailboxes, not sockets or files.
 //!
-//! Invariant: all actions are executed before the next event, so that the role agrees with the peer.
+//! Invariant: all actions are executed before the next event, so that the role agrees with the peer. After shutdown has
+//! ended the log, a single voter's peer can lead again, but its role stays `Looking`.
 
 mod election_port;
 mod event_log;
