@@ -251,7 +251,8 @@ impl Item {
                         self.client.exists(taken, false).await
                     };
                     let Some(claim) = self.taken.during_session(check).await else { break };
-                    let is_gone = claim?.is_none();
+                    // Another consumer that has an old listing may have claimed the same name since.
+                    let is_gone = claim?.is_none_or(|stat| stat.czxid > self.taken.token());
                     // The claim lasts as long as the session. If it is gone, our multi deleted it together with the
                     // entry.
                     if self.client.session() == Some(self.taken.session()) {

@@ -1,5 +1,5 @@
-//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so each fault of the product
-//! also has a scenario or a unit test.
+//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so a fault of the product
+//! should also have a scenario or a unit test.
 
 use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::keeper::KeeperTrial;
@@ -74,4 +74,10 @@ fn a_member_that_has_stopped_begins_no_term() {
 #[test]
 fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
     assert_passes(&EnsembleTrial { profile: Profile::Members }, [325_358]);
+}
+
+/// The reply was lost, and another consumer had claimed the item's name before the first one looked at it.
+#[test]
+fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() {
+    assert_passes(&RecipeTrial { recipe: None, profile: Profile::Failovers, mistake: None }, [166_762]);
 }
