@@ -140,7 +140,10 @@ impl Quorums {
             self.first = Rc::clone(&adoption.members);
         }
         let committed = history.last_upto(Zxid::from(epoch) << 32);
-        let is_deposed = history.last() > committed;
+        let (list, earlier) = self.lists_at(last, history);
+        // A later leader commits its history when it begins to serve, even if it has no transaction of its own.
+        let in_later_epoch = self.select(|member| member.stored.epochs.current > epoch);
+        let is_deposed = history.last() > committed || list.has_quorum(in_later_epoch);
         if !is_deposed && !history.includes(last, committed) {
             return Err(format!(
                 "election: n{leader} begins epoch {epoch} at {last:#x}, without the committed {committed:#x}"
@@ -155,7 +158,6 @@ impl Quorums {
             not_ahead |= NodeSet::from(rank(stored) <= own) << member;
         }
         let intact = self.select(|member| !member.has_forgotten);
-        let (list, earlier) = self.lists_at(last, history);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
         let joiners = change.map_or(0, |change| list.voters & !self.list_of(change.previous.as_deref()).voters);
         // A voter that only the new list has may be ahead, because it cannot be elected until it knows that the list is committed.
