@@ -1,5 +1,5 @@
-//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so a fault of the product
-//! should also have a scenario or a unit test.
+//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so each fault of the product
+//! also has a scenario or a unit test, unless its comment says otherwise.
 
 use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::keeper::KeeperTrial;
@@ -77,6 +77,7 @@ fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
 }
 
 /// The reply was lost, and another consumer had claimed the item's name before the first one looked at it.
+/// This fault still needs a scenario or a unit test.
 #[test]
 fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() {
     assert_passes(&RecipeTrial { recipe: None, profile: Profile::Failovers, mistake: None }, [166_762]);
