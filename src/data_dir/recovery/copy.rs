@@ -107,14 +107,22 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
 ///
 /// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take effect.
 /// So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
+///
+/// The operator may write the result into the configuration, where it is taken as committed. The list in the tree may only
+/// have been proposed, so a stored committed list is compared and returned instead of it.
 pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
-    members_in_tree_to_dial(disk, config, tree).or_else(|| {
-        // The tree has no list before the first snapshot or reconfiguration.
-        let (membership, stored) = (config.membership.as_ref()?, peek_members(disk, &DataPaths::new(config)));
-        let stored = member_list::unless_replaced(disk, config, stored)
-            .filter(|list| list.member(membership.my_id).is_some())?;
-        text_if_disjoint(membership, &stored)
-    })
+    let membership = config.membership.as_ref()?;
+    let committed = peek_members(disk, &DataPaths::new(config));
+    if let Some(in_tree) = members_in_tree_to_dial(disk, config, tree) {
+        return match committed {
+            Some(committed) => text_if_disjoint(membership, &committed),
+            None => Some(in_tree),
+        };
+    }
+    // The tree has no list before the first snapshot or reconfiguration.
+    let committed = member_list::unless_replaced(disk, config, committed)?;
+    committed.member(membership.my_id)?;
+    text_if_disjoint(membership, &committed)
 }
 
 fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {

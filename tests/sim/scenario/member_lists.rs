@@ -7,7 +7,7 @@ use support::wire::{Writer, frame, opcode};
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
 use super::{SEEDS, Seed, for_seeds};
-use sim::ensemble::line;
+use sim::ensemble::{PORT_SHIFT, QUORUM_PORT, line, shifted_line};
 use sim::faults::damage::Damage;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
@@ -111,6 +111,31 @@ fn a_majority_with_stale_files_serves_within_five_seconds() {
         assert!(ensemble.wait_until_serving(&[2, 3, 4]) < 5 * SECOND);
         ensemble.session(2).create("/later", b"", 0).expect("it serves");
         assert_eq!(served_members(&ensemble, 2), 5);
+    });
+}
+
+/// Regression: the member exited, and advised the operator to configure the list that it had only logged.
+#[test]
+fn a_proposal_to_move_all_members_does_not_prevent_a_start() {
+    for_seeds(SEEDS, |seed| {
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&DYNAMIC));
+        let [leader, one, other] = ensemble.roles();
+        let mut session = ensemble.session(leader);
+        let pauses = [one, other].map(|node| ensemble.pause(node));
+        let moved = [0, 1, 2].map(|node| shifted_line(node, "participant", PORT_SHIFT));
+        session.send(opcode::RECONFIG, &change(Some(&moved.join(",")), None));
+        ensemble.run_for(100 * MILLI);
+        let new_port = format!(":{}:", QUORUM_PORT + PORT_SHIFT);
+        assert!(ensemble.find_in_log(leader, &new_port).is_some());
+        ensemble.kill(&ensemble.all());
+        for pause in pauses {
+            ensemble.lift(pause);
+        }
+
+        ensemble.restart(&[one, other]);
+        ensemble.session(one).create("/later", b"", 0).expect("it serves");
+        ensemble.restart(&[leader]);
+        assert!(ensemble.session(leader).exists("/later", false).is_ok());
     });
 }
 

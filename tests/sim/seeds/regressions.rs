@@ -82,3 +82,9 @@ fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
 fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() {
     assert_passes(&RecipeTrial { recipe: None, profile: Profile::Failovers, mistake: None }, [166_762]);
 }
+
+/// The member suggested a list that was only proposed. With that list, it elected itself without a quorum of the list in effect.
+#[test]
+fn a_member_at_other_addresses_suggests_the_committed_list() {
+    assert_passes(&ProxyTrial::new(Profile::Members, None), [195_751]);
+}
